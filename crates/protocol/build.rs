@@ -194,7 +194,9 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         if kind != "request" && kind != "response" {
             continue;
         }
-        if all.last().is_none_or(|(_, message)| &message.name != name) {
+        // One of our own lines may add a tagged field to a message of Kafka.
+        let position = all.iter().rposition(|(_, message)| &message.name == name).unwrap_or(all.len());
+        if position == all.len() {
             all.push((
                 key.clone(),
                 Message {
@@ -209,7 +211,7 @@ fn messages(lines: &[Vec<String>], samples: &mut Samples) -> String {
         if line[5] == "-" || line[5] == "(no fields)" {
             continue;
         }
-        let message = &mut all.last_mut().expect("pushed above").1;
+        let message = &mut all[position].1;
         insert(
             &mut message.fields,
             &line[5],

@@ -257,6 +257,8 @@ metrics! {
         "The free space on the disk of a log directory, in bytes.";
     DIRECTORY_FULL = Gauge "dohle_log_directory_almost_full" ["logDirectory"],
         "1 if the disk of a log directory is almost full, so that records of producers are refused.";
+    DIRECTORY_TRUNCATED = Gauge "dohle_log_directory_truncated_bytes" ["logDirectory"],
+        "The size of the [truncated records](disaster-recovery.md#truncated-records) that a log directory keeps, in bytes.";
     MEMORY_BUDGET_USE = Gauge "dohle_memory_budget_used_ratio" ["budget"],
         "The used share of a [memory budget](memory-limit.md#what-a-node-stores): `partitions`, `coordinators` or `producers`. \
          Refusals begin at 1. Only on a broker with a memory limit.";
@@ -272,7 +274,7 @@ metrics! {
     GROUP_LAG_SECONDS = Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"],
         "The age of that record. 0 if there is none.";
     GROUP_LAG_UNKNOWN = Gauge "dohle_group_lag_unknown_partitions" ["group", "topic", "cause"],
-        "The partitions in which the lag of a group of any type is not known: `no-answer`, `no-commit` or `beyond-end`. Missing if there are none.";
+        "The partitions in which the lag of a group of any type is not known: `no-answer`, `no-commit`, `beyond-end` or `no-age`. Missing if there are none.";
     GROUP_DELETED_UNREAD = Gauge "dohle_group_deleted_unread_records" ["group", "topic"],
         "The offsets that were deleted before a group of any type has reached them. Missing if there are none.";
     GROUP_REBALANCED = Gauge "dohle_consumergroup_last_rebalance_timestamp_seconds" ["consumergroup", "reason"],

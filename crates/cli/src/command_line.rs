@@ -38,6 +38,9 @@ pub(crate) enum Command {
     /// Format and inspect the log directories of a node
     #[command(subcommand)]
     Storage(StorageCommand),
+    /// Bring a cluster back after it has lost the majority of its controllers, or their addresses
+    #[command(subcommand, after_help = RECOVER_HELP)]
+    Recover(RecoverCommand),
     /// Make the certificates of a cluster and its users, or renew them
     Certificates(CertificatesOptions),
     /// Print the script with which a shell completes commands and options
@@ -52,6 +55,22 @@ pub(crate) enum Command {
         file: PathBuf,
     },
 }
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RecoverCommand {
+    #[command(flatten)]
+    Stopped(dohle_storage::RecoverCommand),
+    /// List the partitions that brokers have and the rebuilt metadata lacks, or make a topic of them
+    Topics(dohle_tools::StrayTopicOptions),
+}
+
+const RECOVER_HELP: &str = "\
+If the missing controllers can return with their disks, start them instead: that loses nothing. Otherwise:
+  1. Stop all nodes, and `inspect` those that have kept their disks.
+  2. `rebuild` the quorum from the latest metadata, and start that controller.
+  3. Let the other controllers `join`, and start them and the brokers.
+  4. Restore the `topics` that the metadata lacks.
+Each command shows what it will do before it asks, deletes nothing, and can be repeated after an interruption.";
 
 /// Lists Kafka's tools, which have options of their own.
 fn tools() -> String {

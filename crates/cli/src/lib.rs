@@ -41,7 +41,7 @@ use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::WallClock;
 use dohle_seams::live::{LiveClock, LiveDisk};
 
-use crate::command_line::{Command, CommandLine};
+use crate::command_line::{Command, CommandLine, RecoverCommand};
 
 /// Runs the command in the arguments of this process. `commit` is the one that the program was built from.
 #[must_use]
@@ -92,6 +92,13 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::FileProperties { file } => {
             configuration::print_file(&LiveDisk, file, &mut std::io::stdout().lock()).map(|()| ExitCode::SUCCESS)
         }
+        Command::Recover(RecoverCommand::Topics(options)) => Ok(dohle_tools::stray_topics(options)),
+        Command::Recover(RecoverCommand::Stopped(command)) => dohle_storage::recover(
+            command,
+            &|path| configuration::load_for_storage(&LiveDisk, path),
+            &|folder| Ok(Arc::new(RocksDbStore::open(folder)?)),
+            &mut dohle_storage::Terminal { input: &mut std::io::stdin().lock(), out: &mut std::io::stdout().lock() },
+        ),
         Command::Storage(command) => dohle_storage::run(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),

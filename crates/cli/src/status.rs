@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Subcommand;
+use dohle_client::admin::QuorumOutage;
 use dohle_client::{Admin, ClientError, Cluster, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::runtime::Builder;
@@ -73,7 +74,7 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
 async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), ClientError> {
     match &options.subject {
         None if options.wait => overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
-        None => Ok(Overview::ask(admin).await?.shown()),
+        None => with_outage(admin, Overview::ask(admin).await.map(|overview| overview.shown())).await,
         Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
         Some(Subject::Lag { group }) => explanations::lag(admin, group.as_deref()).await,
         Some(Subject::Transactions { transactional_id }) => {
@@ -82,6 +83,19 @@ async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), C
         Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
         Some(Subject::Clients) => explanations::clients(admin).await,
     }
+}
+
+/// Adds to a bad report why no controller is active. A controller tells that, too, which has no report to give.
+async fn with_outage(admin: &Admin, shown: Result<(String, bool), ClientError>) -> Result<(String, bool), ClientError> {
+    // A second wait for addresses that are silent would tell nothing new.
+    if matches!(shown, Ok((_, true)) | Err(ClientError::TimedOut(_) | ClientError::Disconnected(_))) {
+        return shown;
+    }
+    let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else { return shown };
+    let report = shown.map(|(text, _)| text + "\n").unwrap_or_default();
+    let sentences = format!("{cause} {advice}").replace(". ", ".\n");
+    let lines = sentences.lines().map(|sentence| format!("  {}\n", printable(sentence)));
+    Ok((format!("{report}the metadata quorum\n{}", lines.collect::<String>()), false))
 }
 
 /// Replaces the broker's message where that would not name the cause.

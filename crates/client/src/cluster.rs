@@ -503,6 +503,11 @@ impl Cluster {
         Some(async move { cluster.open_within(None, (&node.host, node.port), expected).await })
     }
 
+    /// The hosts and ports of the configuration.
+    pub(crate) fn bootstrap_addresses(&self) -> &[(String, u16)] {
+        &self.shared.bootstrap
+    }
+
     /// Opens a connection to an address, with the same settings as all others.
     ///
     /// # Errors

@@ -426,6 +426,18 @@ impl ServerConfig {
         text.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// The value of a property that only Dohle has, including a dynamic one, or its default. A node does not start with
+    /// a value that is invalid.
+    ///
+    /// # Panics
+    /// If there is no such property.
+    #[must_use]
+    pub fn own_value(&self, name: &str) -> Value {
+        let property = properties().find(Scope::Dohle, name).expect("the table has the property");
+        let set = self.set_values().get(name).and_then(|text| property.parse(text).ok());
+        set.unwrap_or_else(|| property.default_value())
+    }
+
     /// How long a disk may finish no write, or no read, before it counts as failed (`log.dir.stall.timeout.ms`). The
     /// default is `broker.session.timeout.ms`, because a broker that hangs altogether is replaced after the same
     /// time.

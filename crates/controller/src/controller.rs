@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::{DynamicConfig, ServerConfig};
+use dohle_metadata::founding::{Founding, FoundingKind};
 use dohle_metadata::{Image, Replay};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
@@ -18,13 +19,13 @@ use dohle_protocol::messages::{
     CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest, ReportLogsResponse,
+    RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
-use dohle_seams::{Randomness, WallClock};
+use dohle_seams::{Randomness, RandomnessExt, WallClock};
 
 use crate::balancing::LoadReports;
 use crate::decision::Requester;
@@ -32,13 +33,14 @@ use crate::decision::{Context, Decision};
 use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::{Headroom, PartitionBudget};
+use crate::replica_logs::ReplicaLogs;
 use crate::safe_stop::{SafeStops, VoterContact};
 use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
     create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership,
-    partition_reassignments, producer_ids, quota_changes, registration, update_features,
+    partition_reassignments, producer_ids, quota_changes, registration, restore_topic, update_features,
 };
 
 /// Settings that do not change while a node leads.
@@ -88,6 +90,7 @@ pub struct Controller {
     tokens: DelegationTokens,
     stops: SafeStops,
     loads: LoadReports,
+    logs: ReplicaLogs,
 }
 
 impl Controller {
@@ -118,6 +121,7 @@ impl Controller {
             tokens,
             stops: SafeStops::default(),
             loads: LoadReports::default(),
+            logs: ReplicaLogs::new(now),
         };
         controller.follow_dynamic_settings();
         controller
@@ -164,6 +168,15 @@ impl Controller {
         self.adopt_settings(Decision { records, response: () });
     }
 
+    /// Gives the founding of the quorum an identity, unless it has one. To be called after [`Self::activate`].
+    pub fn identify_founding(&mut self) {
+        if self.image().founding().is_none() {
+            let kind = if self.committed.is_empty() { FoundingKind::New } else { FoundingKind::Late };
+            let founding = Founding { id: self.settings.randomness.uuid(), kind };
+            self.change(|_| vec![founding.to_record()]);
+        }
+    }
+
     /// Handles CreateTopics, versions 2 to 7. Errors are in the response, per topic.
     pub fn create_topics(
         &mut self,
@@ -201,10 +214,40 @@ impl Controller {
     }
 
     /// Handles ElectLeaders, versions 0 to 2. Errors are in the response, per partition.
-    pub fn elect_leaders(&mut self, request: &ElectLeadersRequest) -> ElectLeadersResponse {
-        let decision =
-            elect_leaders::elect_leaders(&context(&self.settings, &self.config, &self.decided, &self.voters), request);
+    pub fn elect_leaders(&mut self, request: &ElectLeadersRequest, now: Duration) -> ElectLeadersResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision = elect_leaders::elect_leaders(&context, &self.sessions, &mut self.logs, request, now);
         self.adopt(decision)
+    }
+
+    /// Handles ReportLogs, version 0, and holds the unclean elections that have waited for it.
+    pub fn report_logs(&mut self, request: &ReportLogsRequest, now: Duration) -> ReportLogsResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        if let Err(error) = registration::check_epoch(context.image, BrokerId(request.broker_id), request.broker_epoch)
+        {
+            return ReportLogsResponse { error_code: error.code() };
+        }
+        self.logs.add(request, now);
+        let records = leadership::elections_by_logs(&context, &self.sessions, &mut self.logs, request, now);
+        if !records.is_empty() {
+            tracing::warn!(
+                partitions = records.len(),
+                "elected the replicas with the best logs, which may lack records"
+            );
+        }
+        self.adopt(Decision { records, response: ReportLogsResponse::default() })
+    }
+
+    /// Handles RestoreTopic, version 0.
+    pub fn restore_topic(
+        &mut self,
+        request: &RestoreTopicRequest,
+        requester: &Requester,
+        now: Duration,
+    ) -> RestoreTopicResponse {
+        self.mutate(requester, now, |context, quota, headroom| {
+            restore_topic::restore_topic(context, request, quota, headroom)
+        })
     }
 
     /// Handles AlterPartitionReassignments, versions 0 and 1. Errors are in the response, per partition.
@@ -391,6 +434,9 @@ impl Controller {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let cluster_id = &self.settings.cluster_id;
         let decision = registration::register_broker(&context, &mut self.sessions, cluster_id, request, requester, now);
+        if !decision.records.is_empty() {
+            self.logs.on_registration(BrokerId(request.broker_id), now);
+        }
         self.adopt(decision)
     }
 
@@ -458,7 +504,7 @@ impl Controller {
     }
 
     /// Elects leaders for partitions without one where `unclean.leader.election.enable` is set, up to Kafka's limit at
-    /// a time.
+    /// a time. Only those whose brokers report no logs need this.
     pub fn elect_unclean_leaders(&mut self) {
         let records =
             leadership::unclean_elections(&context(&self.settings, &self.config, &self.decided, &self.voters));

@@ -25,7 +25,7 @@ use crate::replica_placement::{candidates, place};
 const EXEMPT_PARTITIONS_MAX: usize = 200;
 
 /// The metadata log's own topic, which Kafka reserves.
-const CLUSTER_METADATA: &str = "__cluster_metadata";
+pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The maximum number of partitions that one request may create, as in Kafka.
 const PARTITIONS_MAX: i64 = 10_000;
@@ -108,18 +108,18 @@ fn refusal(name: &str, error: ApiError) -> CreatableTopicResult {
 }
 
 /// A validated topic.
-struct NewTopic {
+pub(crate) struct NewTopic {
     name: TopicName,
     id: Uuid,
     overrides: BTreeMap<String, String>,
     replication_factor: usize,
     partition_count: usize,
-    records: Vec<MetadataRecord>,
+    pub(crate) records: Vec<MetadataRecord>,
 }
 
 impl NewTopic {
     /// Validates a topic in Kafka's order: name, existence, configuration, partitions.
-    fn decide(context: &Context<'_>, topic: &CreatableTopic) -> Result<Self, ApiError> {
+    pub(crate) fn decide(context: &Context<'_>, topic: &CreatableTopic) -> Result<Self, ApiError> {
         let name = TopicName::from(topic.name.as_str());
         name.validate().map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
         if context.image.topic(&name).is_some() {
@@ -157,7 +157,7 @@ impl NewTopic {
     }
 
     /// Counts the topic against the quota of the client and the memory of the nodes, unless one of them refuses it.
-    fn admit(&self, quota: &mut MutationQuota<'_>, headroom: &mut Headroom<'_>) -> Result<(), ApiError> {
+    pub(crate) fn admit(&self, quota: &mut MutationQuota<'_>, headroom: &mut Headroom<'_>) -> Result<(), ApiError> {
         // Without the topics of the coordinators, groups and transactions could not use the topics that exist.
         if !self.name.is_internal() || self.partition_count > EXEMPT_PARTITIONS_MAX {
             headroom.check(&self.records)?;

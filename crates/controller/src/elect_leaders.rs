@@ -1,5 +1,7 @@
-//! ElectLeaders: restores the preferred leader, or elects any live replica at the risk of losing
+//! ElectLeaders: restores the preferred leader, or elects the live replica with the best log at the risk of losing
 //! records (KIP-183, KIP-460).
+
+use std::time::Duration;
 
 use dohle_metadata::{PartitionImage, TopicImage};
 use dohle_model::PartitionIndex;
@@ -10,13 +12,22 @@ use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS, quoted_topic};
 use crate::partition_change::{Election, PartitionChange};
+use crate::replica_logs::ReplicaLogs;
+use crate::sessions::Sessions;
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 /// Holds all elections of a request that are possible. Each partition has its own result. If the request is for all
-/// partitions, the response omits those that did not need an election.
-pub(crate) fn elect_leaders(context: &Context<'_>, request: &ElectLeadersRequest) -> Decision<ElectLeadersResponse> {
+/// partitions, the response omits those that did not need an election. While one of them waits for a replica,
+/// none is held, so that the request can be decided again: see [`awaits_logs`].
+pub(crate) fn elect_leaders(
+    context: &Context<'_>,
+    sessions: &Sessions,
+    logs: &mut ReplicaLogs,
+    request: &ElectLeadersRequest,
+    now: Duration,
+) -> Decision<ElectLeadersResponse> {
     if request.topic_partitions.as_ref().is_some_and(Vec::is_empty) {
         return Decision::unchanged(ElectLeadersResponse::default());
     }
@@ -28,9 +39,16 @@ pub(crate) fn elect_leaders(context: &Context<'_>, request: &ElectLeadersRequest
             return refuse_all(request, &error);
         }
     };
-    let mut records = Vec::new();
-    let mut elect = |topic: &TopicImage, index, partition| {
-        elect_leader(context, election, topic, index, partition).map(|change| records.push(change.into()))
+    let (mut records, mut awaited) = (Vec::new(), None);
+    let mut elect = |topic: &TopicImage, index, partition: &PartitionImage| {
+        let mut change = PartitionChange::new(context, topic, partition).elect(election).requested();
+        if election == Election::Unclean && partition.leader.is_none() {
+            match logs.rank(context, sessions, ((topic.id, index), &change), now) {
+                Ok(ranking) => change = change.by_logs(ranking),
+                Err(broker) => awaited = Some(broker),
+            }
+        }
+        elect_leader(change, election, topic, index).map(|change| records.push(change.into()))
     };
     let replica_election_results = match &request.topic_partitions {
         None => context
@@ -63,11 +81,21 @@ pub(crate) fn elect_leaders(context: &Context<'_>, request: &ElectLeadersRequest
             })
             .collect(),
     };
+    if let Some(broker) = awaited {
+        let message = format!("The election still waits for the log of broker {broker}, which may be starting.");
+        return refuse_all(request, &ApiError::new(ErrorCode::RequestTimedOut, message));
+    }
     if records.len() > RECORDS_MAX {
         return refuse_all(request, &ApiError::new(ErrorCode::PolicyViolation, TOO_MANY_RECORDS));
     }
     let records: Vec<MetadataRecord> = records;
     Decision { records, response: ElectLeadersResponse { replica_election_results, ..Default::default() } }
+}
+
+/// Whether nothing was elected because a replica is awaited. The request is to be decided again until its timeout.
+#[must_use]
+pub fn awaits_logs(response: &ElectLeadersResponse) -> bool {
+    response.error_code == ErrorCode::RequestTimedOut.code()
 }
 
 fn is_not_needed(elected: &Result<(), ApiError>) -> bool {
@@ -106,12 +134,12 @@ fn find<'a>(
 }
 
 fn elect_leader(
-    context: &Context<'_>,
+    change: PartitionChange<'_>,
     election: Election,
     topic: &TopicImage,
     index: PartitionIndex,
-    partition: &PartitionImage,
 ) -> Result<PartitionChangeRecord, ApiError> {
+    let partition = change.partition();
     let is_preferred = election == Election::Preferred;
     let is_needed = match partition.leader {
         None => true,
@@ -121,8 +149,7 @@ fn elect_leader(
         let message = "Leader election not needed for topic partition.";
         return Err(ApiError::new(ErrorCode::ElectionNotNeeded, message));
     }
-    let change = PartitionChange::new(context, topic, partition).elect(election).record(topic.id, index);
-    change.ok_or_else(|| {
+    change.record(topic.id, index).ok_or_else(|| {
         if is_preferred {
             ApiError::new(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
         } else {

@@ -1,11 +1,17 @@
 //! Changes of leadership and ISR when a broker joins or leaves.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use dohle_metadata::{PartitionImage, TopicImage};
-use dohle_model::{BrokerId, DirectoryId};
+use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
+use dohle_protocol::messages::ReportLogsRequest;
 use dohle_protocol::records::metadata::MetadataRecord;
 
-use crate::decision::Context;
+use crate::decision::{Context, RECORDS_MAX};
 use crate::partition_change::{Election, PartitionChange};
+use crate::replica_logs::ReplicaLogs;
+use crate::sessions::Sessions;
 
 /// The number of partitions for which the controller elects leaders on its own at a time, as in Kafka.
 const UNCLEAN_ELECTIONS_MAX: usize = 1000;
@@ -74,6 +80,28 @@ pub(crate) fn unclean_elections(context: &Context<'_>) -> Vec<MetadataRecord> {
         PartitionChange::new(context, topic, partition).elect(Election::Unclean).record(topic.id, index)
     });
     changes.take(UNCLEAN_ELECTIONS_MAX).map(MetadataRecord::from).collect()
+}
+
+/// Holds the unclean elections that are allowed for the partitions of a report, unless they wait for other replicas.
+pub(crate) fn elections_by_logs(
+    context: &Context<'_>,
+    sessions: &Sessions,
+    logs: &mut ReplicaLogs,
+    report: &ReportLogsRequest,
+    now: Duration,
+) -> Vec<MetadataRecord> {
+    let reported = report.partitions.iter().map(|it| (TopicId(it.topic_id), PartitionIndex(it.partition_index)));
+    let changes = BTreeSet::from_iter(reported).into_iter().filter_map(|key @ (id, index)| {
+        let topic = context.image.topic_by_id(id)?;
+        let partition = topic.partition(index).filter(|partition| partition.leader.is_none())?;
+        let change = PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic));
+        if !change.allows_unclean_election() || !partition.replicas.iter().any(|id| change.may_lead(*id)) {
+            return None;
+        }
+        let ranking = logs.rank(context, sessions, (key, &change), now).ok()?;
+        change.by_logs(ranking).record(id, index)
+    });
+    changes.take(RECORDS_MAX).map(MetadataRecord::from).collect()
 }
 
 /// The kind of election permitted for a topic by default.

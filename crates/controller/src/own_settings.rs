@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dohle_config::property::{Scope, own_setting, properties};
+use dohle_config::property::{Scope, own_setting};
 use dohle_config::{ServerConfig, SettingError, Value};
 use dohle_metadata::{ConfigResource, Image, features};
 
@@ -80,7 +80,7 @@ impl BalanceSettings {
         let time = |name| duration(config, name).unwrap_or_default();
         let count = |name| number(config, name).unwrap_or(1);
         Self {
-            is_enabled: value(config, "auto.balance.enable") == Value::Boolean(true),
+            is_enabled: config.own_value("auto.balance.enable") == Value::Boolean(true),
             delay: time("auto.balance.delay.ms"),
             absence_max: duration(config, "auto.balance.broker.absence.ms"),
             imbalance_percentage: count("auto.balance.imbalance.percentage"),
@@ -99,18 +99,11 @@ impl BalanceSettings {
     }
 }
 
-/// A node does not start with a value that is invalid.
-fn value(config: &ServerConfig, name: &str) -> Value {
-    let property = properties().find(Scope::Dohle, name).expect("the table has the property");
-    let set = config.set_values().get(name).and_then(|text| property.parse(text).ok());
-    set.unwrap_or_else(|| property.default_value())
-}
-
 /// `None` for a negative number.
 fn number(config: &ServerConfig, name: &str) -> Option<u64> {
-    u64::try_from(value(config, name).as_i64()?).ok()
+    u64::try_from(config.own_value(name).as_i64()?).ok()
 }
 
-fn duration(config: &ServerConfig, name: &str) -> Option<Duration> {
+pub(crate) fn duration(config: &ServerConfig, name: &str) -> Option<Duration> {
     number(config, name).map(Duration::from_millis)
 }

@@ -9,6 +9,7 @@ use dohle_protocol::records::metadata::PartitionChangeRecord;
 
 use crate::decision::Context;
 use crate::new_partition::default_directory;
+use crate::replica_logs::reports_logs;
 
 const NO_LEADER: i32 = -1;
 /// The value of `leader` in a record that leaves the leader unchanged.
@@ -22,8 +23,8 @@ pub(crate) enum Election {
     /// Keeps the current leader if it can still lead; otherwise elects the first in-sync replica that can. If the ISR
     /// is empty, an eligible replica is elected, and if there is none either, the last leader (KIP-966).
     Online,
-    /// Like [`Online`](Self::Online), but if none of these can lead, elects any other replica that can. Records may be
-    /// lost.
+    /// Like [`Online`](Self::Online), but if none of these can lead, elects the other replica with the best log.
+    /// Records may be lost.
     Unclean,
 }
 
@@ -42,6 +43,10 @@ pub(crate) struct PartitionChange<'a> {
     context: &'a Context<'a>,
     partition: &'a PartitionImage,
     election: Election,
+    /// The candidates of an unclean election, beginning with the best log. `None` if the logs have not been compared.
+    ranking: Option<Vec<BrokerId>>,
+    /// Whether an operator has asked for this very election.
+    is_requested: bool,
     /// A broker that can no longer lead, whatever the image says.
     leaving: Option<BrokerId>,
     /// A broker that can lead from now on, whatever the image says.
@@ -78,6 +83,8 @@ impl<'a> PartitionChange<'a> {
             context,
             partition,
             election: Election::Online,
+            ranking: None,
+            is_requested: false,
             leaving: None,
             returning: None,
             min_isr: context.min_isr(topic),
@@ -99,6 +106,24 @@ impl<'a> PartitionChange<'a> {
     pub(crate) fn elect(mut self, election: Election) -> Self {
         self.election = election;
         self
+    }
+
+    /// Lets an unclean election choose the first of these replicas that can lead. Without this, it elects nobody if
+    /// there are logs to compare.
+    pub(crate) fn by_logs(mut self, ranking: Vec<BrokerId>) -> Self {
+        self.ranking = Some(ranking);
+        self
+    }
+
+    /// Marks the election as one of ElectLeaders.
+    pub(crate) fn requested(mut self) -> Self {
+        self.is_requested = true;
+        self
+    }
+
+    /// The partition before the change.
+    pub(crate) fn partition(&self) -> &PartitionImage {
+        self.partition
     }
 
     /// Removes a broker from the ISR and from leadership.
@@ -204,7 +229,8 @@ impl<'a> PartitionChange<'a> {
         (record != unchanged).then_some(record)
     }
 
-    fn may_lead(&self, id: BrokerId) -> bool {
+    /// Whether a replica runs and has its log directory.
+    pub(crate) fn may_lead(&self, id: BrokerId) -> bool {
         let lives = self.context.image.is_active(id) || self.returning == Some(id);
         lives && self.leaving != Some(id) && self.has_directory(id)
     }
@@ -260,8 +286,12 @@ impl<'a> PartitionChange<'a> {
         if leader.is_some() {
             return Vec::new();
         }
-        let is_lost = self.remaining_isr().is_empty() && self.target_eligible.is_empty();
+        let is_lost = self.has_no_complete_replica();
         let mut last = before.last_known_elr.clone();
+        if self.context.image.awaits_first_election(before) {
+            last.retain(|id| self.emptied != Some(*id));
+            return last;
+        }
         if self.min_isr.is_some() && last.is_empty() {
             // The leader may have been lost before an upgrade, which Kafka ignores. The last replica with all records
             // replaces it then; otherwise the partition would stay offline.
@@ -291,15 +321,62 @@ impl<'a> PartitionChange<'a> {
         if let Some(leader) = preferred.copied().or(stays).or_else(|| replicas.iter().copied().find(can_lead)) {
             return ElectionResult::Clean(leader);
         }
-        let none_has_all = self.remaining_isr().is_empty() && self.target_eligible.is_empty();
-        let last = match *self.partition.last_known_elr {
-            [last] if none_has_all && replicas.contains(&last) && self.may_lead(last) => Some(last),
-            _ => None,
+        let unclean = match &self.ranking {
+            _ if !self.allows_unclean_election() => None,
+            Some(ranking) => ranking.iter().copied().find(|id| self.may_lead(*id)),
+            None if self.has_logs_to_compare() => None,
+            None => self.unclean_candidates().find(|id| self.may_lead(*id)),
         };
-        let ranked = self.partition.last_known_elr.iter().filter(|id| none_has_all && replicas.contains(id));
-        let any =
-            || ranked.chain(replicas).copied().find(|id| self.election == Election::Unclean && self.may_lead(*id));
-        last.or_else(any).map_or(ElectionResult::Nobody, ElectionResult::Unclean)
+        unclean.map_or(ElectionResult::Nobody, ElectionResult::Unclean)
+    }
+
+    /// Whether no replica is known to have every committed record.
+    fn has_no_complete_replica(&self) -> bool {
+        self.remaining_isr().is_empty() && self.target_eligible.is_empty()
+    }
+
+    /// Whether a replica may be elected that may lack records. Unless that is asked for, it takes the return of those
+    /// that had the most: of the last leader, or after a rebuild of all replicas that have kept their disks.
+    pub(crate) fn allows_unclean_election(&self) -> bool {
+        let (image, last) = (self.context.image, &self.partition.last_known_elr);
+        let exists = |id: &&BrokerId| self.target.replicas.contains(id) && image.broker(**id).is_some();
+        let mut awaited = last.iter().filter(exists).peekable();
+        let is_first = image.awaits_first_election(self.partition);
+        // Of several logs, one that is not reported may be the best.
+        let is_ready =
+            |id: &BrokerId| self.may_lead(*id) && (last.len() == 1 || image.broker(*id).is_some_and(reports_logs));
+        self.accepts_any_replica()
+            || (self.has_no_complete_replica()
+                && (last.len() == 1 || is_first)
+                && awaited.peek().is_some()
+                && awaited.all(is_ready))
+    }
+
+    /// Whether the election goes on without the replicas that had the most. After a rebuild, all of them are only
+    /// starting, so `unclean.leader.election.enable` is not enough.
+    pub(crate) fn accepts_any_replica(&self) -> bool {
+        self.election == Election::Unclean
+            && (self.is_requested || !self.context.image.awaits_first_election(self.partition))
+    }
+
+    /// The replica that had the most records, if no other is known to have all committed ones.
+    pub(crate) fn last_known_leader(&self) -> Option<BrokerId> {
+        let [last] = *self.partition.last_known_elr else { return None };
+        self.has_no_complete_replica().then_some(last)
+    }
+
+    /// Whether there is a choice, and a broker is going to report its log, which leads to the election.
+    fn has_logs_to_compare(&self) -> bool {
+        let reports = |id: &BrokerId| self.may_lead(*id) && self.context.image.broker(*id).is_some_and(reports_logs);
+        self.target.replicas.len() > 1 && self.target.replicas.iter().any(reports)
+    }
+
+    /// All replicas, in the order in which an unclean election prefers those with equal or unknown logs.
+    pub(crate) fn unclean_candidates(&self) -> impl Iterator<Item = BrokerId> {
+        let replicas = &self.target.replicas;
+        let last = if self.has_no_complete_replica() { &self.partition.last_known_elr[..] } else { &[] };
+        let others = replicas.iter().filter(move |id| !last.contains(id));
+        last.iter().filter(move |id| replicas.contains(id)).chain(others).copied()
     }
 
     fn directories(&self) -> Vec<DirectoryId> {

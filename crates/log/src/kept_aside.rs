@@ -6,11 +6,12 @@
 //! for records that no other replica has.
 
 use std::io::{self, IoSlice};
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_model::{Offset, TopicPartition};
-use dohle_seams::{DiskFile, Fault, OpenMode};
+use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
 
 use crate::batch_search::BatchSearch;
 use crate::batch_walk::SWEEP_BYTES;
@@ -67,7 +68,7 @@ pub(crate) fn copy_end(
     let size = file.size_bytes()?;
     let Some(mut kept) = look_for_batches(file, position, size, base_offset)? else { return Ok(None) };
     kept.path = unused_path(folder, offset)?;
-    let copied = copy(folder, file, position, size, &kept);
+    let copied = copy_region(&*folder.disk, file, position..size, &kept.path).and_then(|()| folder.sync());
     if let Err(error) = copied {
         // An incomplete copy is of no use, and the next attempt would choose another name.
         let _ = folder.remove_if_there(&kept.path);
@@ -80,8 +81,15 @@ pub(crate) fn copy_end(
     Ok(Some(kept))
 }
 
-fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &QuarantinedData) -> io::Result<()> {
-    let target = folder.disk.open(&kept.path, OpenMode::CreateNew)?;
+/// Copies a region of a file to a new one, and syncs that. Its name is not synced.
+pub(crate) fn copy_region(
+    disk: &dyn Disk,
+    file: &Arc<dyn DiskFile>,
+    region: Range<u64>,
+    path: &Path,
+) -> io::Result<()> {
+    let Range { start: from, end: to } = region;
+    let target = disk.open(path, OpenMode::CreateNew)?;
     let mut position = from;
     while position < to {
         let wanted = SWEEP_BYTES.min(usize::try_from(to - position).unwrap_or(SWEEP_BYTES));
@@ -92,8 +100,7 @@ fn copy(folder: &Folder, file: &Arc<dyn DiskFile>, from: u64, to: u64, kept: &Qu
         target.write_vectored_at(&[IoSlice::new(&bytes)], position - from)?;
         position += bytes.len() as u64;
     }
-    target.sync()?;
-    folder.sync()
+    target.sync()
 }
 
 /// Renames the `.log` file of a segment unless it is empty or all zeros. The caller removes the other files, and syncs

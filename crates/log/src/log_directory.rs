@@ -129,7 +129,7 @@ enum Copies {
 /// An opened and locked log directory.
 #[derive(Debug)]
 pub struct LogDirectory {
-    disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     path: PathBuf,
     meta: MetaProperties,
     clean_broker_epoch: Option<i64>,
@@ -463,14 +463,19 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn set_aside(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> io::Result<PathBuf> {
+        let to = self.suffixed_path(partition, unique, suffix);
+        self.disk.rename(&self.partition_path(partition), &to)?;
+        Ok(to)
+    }
+
+    /// Returns the path `TOPIC-P.<unique>-SUFFIX`.
+    pub(crate) fn suffixed_path(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> PathBuf {
         const NAME_BYTES_MAX: usize = 255;
         // Only the topic's name is cut: Kafka does not start beside a folder without the number of a partition.
         let ending = format!("-{}.{unique}-{suffix}", partition.partition);
         let mut name = partition.topic.to_string();
         name.truncate(NAME_BYTES_MAX - ending.len());
-        let to = self.path.join(name + &ending);
-        self.disk.rename(&self.partition_path(partition), &to)?;
-        Ok(to)
+        self.path.join(name + &ending)
     }
 
     /// Returns the offset below which all records of a partition are durable.

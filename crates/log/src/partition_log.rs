@@ -27,6 +27,7 @@ use crate::producer_state::{ProducerState, ProducerStates};
 use crate::segment::{RollLimits, Segment};
 use crate::transaction_index::AbortedTransaction;
 use crate::transaction_verification::{REFUSED, VerificationStates};
+use crate::truncated_records::TruncationKeeper;
 
 pub(crate) fn index_bytes(config: &TopicConfig) -> usize {
     usize::try_from(config.segment_index_bytes).unwrap_or(0)
@@ -430,6 +431,14 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
     pub fn truncate_to(&mut self, offset: Offset) -> io::Result<()> {
+        self.truncate_and_keep(offset, None)
+    }
+
+    /// Like [`Self::truncate_to`], and hands the removed records to `keeper`, if there is one.
+    ///
+    /// # Errors
+    /// Those of [`Self::truncate_to`].
+    pub fn truncate_and_keep(&mut self, offset: Offset, keeper: Option<&mut TruncationKeeper>) -> io::Result<()> {
         let end = self.reader.log_end_offset();
         if offset >= end {
             // An epoch in which this replica led without appending anything has no records. As long as it is listed,
@@ -454,6 +463,9 @@ impl PartitionLog {
         self.reader.log_end_offset.store(end.0, Ordering::Release);
         self.reader.log_start_offset.fetch_min(end.0, Ordering::AcqRel);
         self.reader.segments.store(Arc::new(segments));
+        if let Some(keeper) = keeper {
+            keeper.keep(&self.folder, &active, end, &gone)?;
+        }
         active.truncate_to(end)?;
         for segment in &gone {
             // The snapshot at the new end stays: if the log was compacted up to there, its batches do not tell the

@@ -117,6 +117,9 @@ pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", Fe
 /// are catching up.
 pub const RETAINS_DELETES: (&str, FeatureRange) = ("dohle.retains.deletes", FeatureRange { min: 0, max: 1 });
 
+/// Marks the registration of a broker that tells where its logs end while their partitions have no leader.
+pub const REPORTS_LOGS: (&str, FeatureRange) = ("dohle.reports.logs", FeatureRange { min: 0, max: 1 });
+
 /// Marks the registration of a controller that was adopted from Apache Kafka and can still return to it. Its other
 /// ranges are those of that Apache Kafka.
 pub const WAY_BACK: (&str, FeatureRange) = ("dohle.way.back", FeatureRange { min: 0, max: 1 });

@@ -12,6 +12,7 @@ mod controller_image;
 mod delta;
 pub mod dohle_state;
 pub mod features;
+pub mod founding;
 mod image;
 pub mod joining;
 pub mod metadata_versions;

@@ -20,6 +20,7 @@ async fn try_start(folder: &Path) -> Result<Quorum, QuorumError> {
     let open_store: OpenStore =
         Box::new(|folder| RocksDbStore::open(folder).map(|store| Arc::new(store) as Arc<dyn MetadataLogStore>));
     Quorum::start(QuorumOptions {
+        has_partitions: false,
         environment: Environment::live(Handle::current(), Handle::current()),
         config: Arc::new(ServerConfig::zero_config(None).unwrap()),
         cluster_id: CLUSTER_ID.to_owned(),

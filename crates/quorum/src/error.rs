@@ -71,6 +71,14 @@ pub enum QuorumError {
         /// The command of the storage tool.
         command: &'static str,
     },
+    /// The metadata in the folder is being replaced.
+    #[error("{path}: `dohle recover {command}` was interrupted. Run it again: it continues where it stopped")]
+    RecoveryInterrupted {
+        /// The folder.
+        path: PathBuf,
+        /// The command.
+        command: &'static str,
+    },
     /// The log is gone, but files beside it show that there was one.
     #[error(
         "{path} is missing or empty, but the files beside it show that it held the cluster's metadata. Nothing was changed: \
@@ -135,6 +143,7 @@ impl QuorumError {
             | Self::LogLost { .. }
             | Self::KafkasLog { .. }
             | Self::Interrupted { .. }
+            | Self::RecoveryInterrupted { .. }
             | Self::StoreMissing { .. }
             | Self::ForeignLog { .. }
             | Self::NoFounders { .. }

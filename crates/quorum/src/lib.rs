@@ -9,6 +9,7 @@
 //! - `store/` keeps the log and the snapshots on disk.
 //! - `following/` delivers committed metadata to brokers.
 //! - `kraft/` reads and converts the metadata log of Apache Kafka.
+//! - `recovery/` inspects and replaces the metadata of a stopped node after a disaster.
 //!
 //! Invariants: a request is answered only after its changes are committed and applied on this replica.
 //! Subscriptions only deliver committed changes. A replica that has lost durable data, or that cannot
@@ -20,6 +21,7 @@ mod error;
 mod following;
 mod kraft;
 mod quorum;
+mod recovery;
 mod store;
 
 #[cfg(test)]
@@ -42,7 +44,7 @@ pub use error::{QuorumError, QuorumFailure};
 pub use following::error::ResponseReplayError;
 pub use following::feed::MetadataFeed;
 pub use following::follower::{MetadataFollower, replay_response};
-pub use following::subscription::{DeltaSubscription, MetadataProvenance};
+pub use following::subscription::{DeltaSubscription, MetadataProvenance, OwnFounding};
 pub use kraft::adoption::{
     AdoptedMetadata, Adoption, AdoptionError, Finalization, Release, ReleaseError, ReleaseTarget, ReleasedLog,
     ReleasedMetadata, WayBack,
@@ -51,6 +53,7 @@ pub use kraft::observer::error::{KafkaResponseError, ObserverError};
 pub use kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};
 pub use kraft::translation::{KafkaQuorum, TranslatedBatch, TranslationError, Translator};
 pub use quorum::{Quorum, QuorumOptions};
+pub use recovery::{MetadataOrigin, Recovery, RecoveryError, StoppedNode, StoredMetadata};
 pub use store::file_store::FileStore;
 pub use store::folder::{METADATA_FOLDER, has_metadata_log, lock_kafka_out};
 pub use store::{Change, MetadataLogStore, OpenStore, StoredValue, SyncCallback, conformance};

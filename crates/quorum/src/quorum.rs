@@ -24,7 +24,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::consensus::lost_entries::LostEntries;
-use crate::consensus::membership::{Membership, announce_leader};
+use crate::consensus::membership::{Membership, announce_leader, forget_moves};
+use crate::consensus::moved_voters::MovedVoters;
 use crate::consensus::network::{Peers, ReplicaLink};
 use crate::consensus::new_cluster::NewCluster;
 use crate::consensus::quorum_state::Metrics;
@@ -39,9 +40,9 @@ use crate::controller::handle::{ControllerHandle, ControllerLink};
 use crate::controller::operation::Operation;
 use crate::error::{QuorumError, QuorumFailure, failure};
 use crate::following::feed::MetadataFeed;
-use crate::following::subscription::{DeltaSubscription, Publications};
+use crate::following::subscription::{DeltaSubscription, OwnFounding, Publications};
 use crate::kraft::adoption::{AdoptedVoter, KafkaWatch, WayBack, voter_key};
-use crate::store::folder::{METADATA_FOLDER, STORE_FOLDER, has_metadata_log};
+use crate::store::folder::{METADATA_FOLDER, STORE_FOLDER, has_metadata_log, last_recovery};
 use crate::store::log_store::{LogStore, position};
 use crate::store::synced_end::{Position, SyncedEnd};
 use crate::store::{MetadataLogStore, OpenStore};
@@ -79,6 +80,8 @@ pub struct QuorumOptions {
     pub directory_id: DirectoryId,
     /// The metadata log directory, formatted and locked.
     pub metadata_directory: PathBuf,
+    /// Whether the node has partitions. It knows of a cluster then, even if its metadata is lost.
+    pub has_partitions: bool,
     /// Opens the store.
     pub open_store: OpenStore,
     /// The addresses at which other replicas reach this one.
@@ -323,6 +326,9 @@ struct StoredState {
     new_cluster: NewCluster,
     /// `None` unless this voter was one of Apache Kafka.
     adopted: Option<AdoptedVoter>,
+    moved_voters: MovedVoters,
+    /// Whether `dohle recover` has kept former metadata here.
+    is_recovered: bool,
 }
 
 async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
@@ -330,7 +336,18 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let Startup { environment, config, folder, publications, .. } = &startup;
     let (unsnapshotted, unsnapshotted_bytes) = watch::channel(0);
     let opened = startup.open(options.metadata_directory, unsnapshotted, options.open_store).await?;
-    let StoredState { store, log, synced_end, lost_entries, machine, new_cluster, adopted, .. } = opened;
+    let StoredState {
+        store,
+        log,
+        end,
+        synced_end,
+        lost_entries,
+        machine,
+        new_cluster,
+        adopted,
+        moved_voters,
+        is_recovered,
+    } = opened;
     let durable_end = DurableEnd { log: Arc::clone(&synced_end), snapshots: machine.snapshots() };
     let id = config.node_id.0;
     let replica = if adopted.is_some() { voter_key(id) } else { own_key(id, options.directory_id, &new_cluster) };
@@ -338,7 +355,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let progress = log.progress();
     let (reverted, reverted_replicas) = mpsc::channel(1);
     let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted);
-    let (raft, metrics) = match startup.start_raft(peers, log, machine).await {
+    let knows_cluster = options.has_partitions || is_recovered;
+    let (raft, metrics) = match startup.start_raft(peers, log, machine, moved_voters, knows_cluster).await {
         Ok(started) => started,
         Err(error) => {
             environment.offload.run(move || store.close()).await;
@@ -349,6 +367,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let changes = startup.voter_changes(&raft, &metrics, replica, options.own_endpoints);
     let (mailbox, operations) = mpsc::channel(MAILBOX_SIZE);
     let link = Arc::clone(&options.controllers);
+    link.set_founding(OwnFounding(Arc::clone(publications)));
     let (failure_sender, failure) = watch::channel(None);
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
@@ -367,7 +386,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         tasks: Tasks::default(),
     };
     disable_elections_if_entries_are_lost(&raft, &lost_entries);
-    let is_alone = match take_part(&raft, replica, new_cluster.founders(), config, folder).await {
+    let is_alone = match take_part(&quorum.service, &*options.replicas, new_cluster.founders()).await {
         Ok(is_alone) => is_alone,
         Err(error) => {
             quorum.shutdown().await;
@@ -375,15 +394,23 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         }
     };
 
+    if end.is_none() && metrics.foundings.knows_cluster() && !is_alone {
+        tracing::warn!(
+            "this controller has no metadata although its cluster exists, so it founds none, and waits for a leader"
+        );
+    }
     if let Some(way_back) = way_back {
         let watch = startup.kafka_watch(way_back, metrics.clone(), Arc::clone(&options.replicas));
         quorum.tasks.0.push(tokio::spawn(watch.run()));
     }
+    let founding = quorum.service().found_quorum(Arc::clone(&options.replicas));
     let actor = startup.controller_actor(&quorum, options.replicas, new_cluster, operations, active_sender);
     let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
     let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
     quorum.tasks.0.extend([
         tokio::spawn(stalls),
+        tokio::spawn(founding),
+        tokio::spawn(forget_moves(metrics.clone(), environment.clone(), folder.clone())),
         tokio::spawn(SeededRuntime::scope(environment.randomness.below(u64::MAX), watched)),
         tokio::spawn(snapshot_trigger::run(raft.clone(), Arc::clone(config), unsnapshotted_bytes)),
         tokio::spawn(Arc::clone(&quorum.synced_end).keep()),
@@ -485,6 +512,8 @@ impl Startup {
         peers: Peers,
         log: LogStore,
         machine: StateMachine,
+        moved_voters: MovedVoters,
+        knows_cluster: bool,
     ) -> Result<(Raft, Metrics), QuorumError> {
         let failed =
             |reason: &dyn fmt::Display| QuorumError::Start { path: self.folder.clone(), reason: reason.to_string() };
@@ -493,8 +522,8 @@ impl Startup {
         let own_key = peers.own_key;
         let raft = Raft::new(own_key, Arc::new(config), peers, log, machine).await;
         let raft = raft.map_err(|error| failed(&error))?;
-        let metrics =
-            Metrics::new(raft.metrics(), timeouts, StaticVoters::new(&self.config), Arc::clone(&self.publications));
+        let (static_voters, publications) = (StaticVoters::new(&self.config), Arc::clone(&self.publications));
+        let metrics = Metrics::new(raft.metrics(), timeouts, static_voters, moved_voters, publications, knows_cluster);
         metrics.on_answer(own_key, self.directory_id);
         let _ = members.set(metrics.clone());
         Ok((raft, metrics))
@@ -531,6 +560,8 @@ impl Startup {
             raft: changes.raft.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
             own_key: changes.own_key,
+            config: Arc::clone(&self.config),
+            started: Instant::now(),
             changes,
             environment: Environment { offload: Arc::clone(&self.snapshot_work), ..self.environment.clone() },
             folder: self.folder.clone(),
@@ -579,6 +610,7 @@ impl Startup {
                 clock: Arc::clone(&self.environment.clock),
             },
             active_in,
+            has_way_back: quorum.service.way_back.is_some(),
             epoch: Instant::now(),
         }
     }
@@ -665,7 +697,20 @@ fn open(
         };
         let adopted = AdoptedVoter::read(&*environment.disk, folder).map_err(storage())?;
         let lost_entries = Arc::new(lost_entries);
-        Ok(StoredState { store: Arc::clone(&store), log, end, synced_end, lost_entries, machine, new_cluster, adopted })
+        let moved_voters = MovedVoters::read(&*environment.disk, folder).map_err(storage())?;
+        let is_recovered = last_recovery(&*environment.disk, folder).map_err(storage())? > 0;
+        Ok(StoredState {
+            store: Arc::clone(&store),
+            log,
+            end,
+            synced_end,
+            lost_entries,
+            machine,
+            new_cluster,
+            adopted,
+            moved_voters,
+            is_recovered,
+        })
     })();
     if opened.is_err() {
         store.close();
@@ -722,12 +767,11 @@ fn own_key(id: i32, directory: DirectoryId, new_cluster: &NewCluster) -> Replica
 /// Founds the quorum, or rejoins the one recorded in the log. Every founding voter does the former, with the same
 /// voters. Without `founders`, this replica founds a quorum of its own. Returns whether it is the only voter.
 async fn take_part(
-    raft: &Raft,
-    replica: ReplicaKey,
+    service: &ReplicaService,
+    link: &dyn ReplicaLink,
     founders: Option<&[(ReplicaKey, Endpoints)]>,
-    config: &ServerConfig,
-    folder: &Path,
 ) -> Result<bool, QuorumError> {
+    let (ReplicaService { raft, config, folder, .. }, replica) = (service, service.own_key);
     let failed = |reason: &dyn fmt::Display| QuorumError::Start { path: folder.to_owned(), reason: reason.to_string() };
     if !raft.is_initialized().await.map_err(|error| failed(&error))? {
         let voters = match founders {
@@ -743,6 +787,10 @@ async fn take_part(
             return Ok(false);
         }
         let is_alone = voters.len() == 1;
+        if service.finds_cluster(link, &voters).await && is_alone {
+            tracing::warn!(%replica, "this controller was formatted to found a cluster, but that exists: it waits until it is added");
+            return Ok(false);
+        }
         if !is_alone {
             raft.runtime_config().tick(true);
         }
@@ -773,10 +821,12 @@ async fn take_part(
              controller.quorum.bootstrap.servers"
         );
     } else if voters.len() < config.static_voters.len() {
+        let is_rebuilt = service.changes.metrics.is_rebuilt();
         tracing::warn!(
             voters = voters.len(),
             configured = config.static_voters.len(),
-            "the metadata quorum has fewer voters than controller.quorum.voters lists: the others have no vote"
+            "the metadata quorum has fewer voters than controller.quorum.voters lists: the others have no vote{}",
+            if is_rebuilt { " until they have copied its log" } else { "" }
         );
     }
     if voters != [replica] {

@@ -18,6 +18,7 @@ use crate::hosted_directory::{Checkpoint, HostedDirectory, is_no_space};
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
 use crate::spare_space;
+use crate::truncated_records::{TruncatedRetention, missing_bytes};
 
 /// The free space is read this often if nothing can use it up before.
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -188,16 +189,22 @@ impl Partition {
 /// Follows the free space of the disk that holds the log directory at `position`. A task for each: a disk that hangs
 /// does not answer.
 pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
+    let mut is_first_look = true;
     while let Some(manager) = manager.upgrade() {
         let directory = Arc::clone(&manager.directories()[position]);
         if directory.failure().is_some() {
             return;
         }
         let upkeep = Arc::clone(&directory.pools().upkeep);
+        let counts_truncated = std::mem::take(&mut is_first_look);
         let look = move || {
             let disk = &*manager.environment().disk;
             // If this fails, the next write shows whether the disk works.
-            let Ok(space) = disk.space(directory.path()) else { return SAMPLE_INTERVAL_MAX };
+            let Ok(mut space) = disk.space(directory.path()) else { return SAMPLE_INTERVAL_MAX };
+            if counts_truncated || (missing_bytes(space) > 0 && directory.truncated_bytes() > 0) {
+                directory.delete_truncated(manager.environment(), TruncatedRetention::default(), missing_bytes(space));
+                space = disk.space(directory.path()).unwrap_or(space);
+            }
             let pause = directory.on_space(space, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
                 Checkpoint::ALL.into_iter().all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())

@@ -25,6 +25,8 @@ pub struct FollowedLeader {
     /// Whether it retains tombstones and markers for followers that are catching up. Apache Kafka and earlier releases
     /// do not.
     pub retains_deletes: bool,
+    /// Whether this replica was in the ISR when it began to follow. The leader then has all its committed records.
+    pub was_in_sync: bool,
 }
 
 /// The state of a follower, for one leader epoch.
@@ -349,7 +351,11 @@ impl Partition {
 
     fn truncate(&self, log: &mut PartitionLog, end: Offset) -> Result<(), FollowingError> {
         let was_compacted = end < self.reader().cleaned_end();
-        log.truncate_to(end).map_err(halfway)?;
+        self.truncate_log(log, end).map_err(halfway)?;
+        if end < self.reader().log_start_offset() {
+            // The leader's log ends before the first segment of this one, as after the election of an empty replica.
+            log.restart_at(end, self.environment.clock.now_ms()).map_err(halfway)?;
+        }
         // Under the log's lock, so that no other change of the log finds a high watermark beyond its end.
         self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
         self.flushes.on_truncated(self.reader().log_end_offset());

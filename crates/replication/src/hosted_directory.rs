@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::directory_pools::DirectoryPools;
 use crate::disk_reserve::DiskReserve;
+use crate::truncated_records::TruncatedRecords;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
 const SHORTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -73,6 +74,7 @@ pub struct HostedDirectory {
     /// Apart from the writes, because either may still be served from memory while the other hangs.
     read_progress: DiskProgress,
     reserve: DiskReserve,
+    truncated: TruncatedRecords,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
 }
@@ -90,6 +92,7 @@ impl HostedDirectory {
             progress: DiskProgress::default(),
             read_progress: DiskProgress::default(),
             reserve: DiskReserve::default(),
+            truncated: TruncatedRecords::default(),
             unreadable: Mutex::default(),
         })
     }
@@ -133,6 +136,10 @@ impl HostedDirectory {
 
     pub(crate) fn reserve(&self) -> &DiskReserve {
         &self.reserve
+    }
+
+    pub(crate) fn truncated(&self) -> &TruncatedRecords {
+        &self.truncated
     }
 
     /// Takes the directory offline. Its partitions stop serving requests. A shortage of space, open files or memory is

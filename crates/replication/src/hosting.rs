@@ -388,6 +388,7 @@ impl ReplicaManager {
             config: Arc::clone(config),
             metadata_offset: image.metadata_offset(),
             leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
+            awaited_founding: image.awaits_first_election(partition).then(|| image.founding()).flatten(),
         })
     }
 

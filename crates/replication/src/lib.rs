@@ -26,6 +26,7 @@ mod isr_changes;
 mod leader_state;
 mod log_ends;
 mod log_opening;
+mod log_reports;
 mod maintenance;
 mod next_record;
 mod out_of_sync;
@@ -38,9 +39,11 @@ mod replica_manager;
 mod reported_directories;
 mod resync;
 mod spare_space;
+mod strays;
 mod throttle;
 mod traffic;
 mod traffic_history;
+mod truncated_records;
 
 pub use append_completion::{AppendCompletion, AppendResult, AppendsCompleted, ProduceError};
 pub use append_queue::RequiredAcks;
@@ -73,3 +76,4 @@ pub use traffic_history::ClientTraffic;
 
 #[cfg(test)]
 mod tests;
+pub use truncated_records::TruncatedRetention;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dohle_config::TopicConfig;
 use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
+use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, OffloadExt, RandomnessExt};
@@ -29,6 +30,8 @@ pub(crate) struct Placement {
     pub(crate) metadata_offset: i64,
     /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
     pub(crate) leader_retains_deletes: bool,
+    /// The rebuilt founding, while the partition awaits its first election in it.
+    pub(crate) awaited_founding: Option<Founding>,
 }
 
 impl Placement {
@@ -259,7 +262,8 @@ impl ReplicaManager {
                 recovery_point: known(log_directory.recovery_point(topic_partition)),
                 log_start_offset: known(log_directory.log_start_offset(topic_partition)),
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
-                clean_shutdown: log_directory.was_cleanly_shut_down(),
+                // A log that is restored has not taken part in the last shutdown.
+                clean_shutdown: log_directory.was_cleanly_shut_down() && placement.awaited_founding.is_none(),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
                 producer_budget: self.producer_budget().cloned(),
                 now_ms: environment.clock.now_ms(),

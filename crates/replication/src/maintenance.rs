@@ -18,6 +18,7 @@ use crate::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::log_ends::SAMPLE_INTERVAL;
 use crate::partition::CloseReason;
 use crate::replica_manager::ReplicaManager;
+use crate::truncated_records::TruncatedRetention;
 
 /// How often each job runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct MaintenanceIntervals {
     pub producer_id_expiration_check: Duration,
     /// The time after which a disk that finishes no write, or no read, counts as failed (`log.dir.stall.timeout.ms`).
     pub stall_max: Duration,
+    /// What the check of the retention leaves of truncated records.
+    pub truncated_retention: TruncatedRetention,
 }
 
 impl MaintenanceIntervals {
@@ -55,6 +58,7 @@ impl MaintenanceIntervals {
             retention_check: long(config.log_retention_check_interval_ms),
             producer_id_expiration_check: int(config.producer_id_expiration_check_interval_ms),
             stall_max: config.stall_timeout(),
+            truncated_retention: TruncatedRetention::of(config),
         }
     }
 }
@@ -64,7 +68,7 @@ impl MaintenanceIntervals {
 enum Job {
     FlushCheck,
     Checkpoint(Checkpoint),
-    RetentionCheck,
+    RetentionCheck(TruncatedRetention),
     ProducerIdExpiration,
     EarlyProducerExpiration,
     IsrShrinking,
@@ -76,7 +80,7 @@ impl Job {
         match self {
             Self::FlushCheck
             | Self::Checkpoint(_)
-            | Self::RetentionCheck
+            | Self::RetentionCheck(_)
             | Self::ProducerIdExpiration
             | Self::EarlyProducerExpiration => true,
             Self::IsrShrinking | Self::Samples => false,
@@ -100,7 +104,7 @@ pub(crate) fn start(
     let initial = intervals.initial_delay;
     let jobs = [
         (Job::FlushCheck, initial, intervals.flush_check),
-        (Job::RetentionCheck, initial, intervals.retention_check),
+        (Job::RetentionCheck(intervals.truncated_retention), initial, intervals.retention_check),
         every(Job::Checkpoint(Checkpoint::RecoveryPoints), intervals.recovery_point_checkpoint),
         every(Job::Checkpoint(Checkpoint::LogStartOffsets), intervals.log_start_offset_checkpoint),
         every(Job::Checkpoint(Checkpoint::HighWatermarks), intervals.high_watermark_checkpoint),
@@ -142,7 +146,7 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
         match job {
             Job::FlushCheck => manager.flush_what_is_due(directory).await,
             Job::Checkpoint(checkpoint) => manager.write_checkpoint_if_due(directory, checkpoint).await,
-            Job::RetentionCheck => manager.delete_old_segments(directory).await,
+            Job::RetentionCheck(truncated) => manager.delete_old_segments(directory, truncated).await,
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
@@ -208,12 +212,15 @@ impl ReplicaManager {
         directory.pools().flushes.run(flush).await;
     }
 
-    async fn delete_old_segments(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
+    async fn delete_old_segments(self: &Arc<Self>, directory: &Arc<HostedDirectory>, truncated: TruncatedRetention) {
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let delete = move || {
             for partition in manager.partitions_in(&at) {
                 let removed = partition.delete_old_segments();
                 manager.remove_files_later(&at, removed.0, partition.config().file_delete_delay_ms);
+            }
+            if at.truncated_bytes() > 0 && at.failure().is_none() {
+                at.delete_truncated(manager.environment(), truncated, 0);
             }
         };
         directory.pools().upkeep.run(delete).await;

@@ -1,5 +1,5 @@
 //! `dohle storage`, the counterpart of `kafka-storage.sh`, and the check of the log directories before a node starts.
-//! Output that scripts may parse is the same as Kafka's.
+//! Output that scripts may parse is the same as Kafka's. `dohle recover` is here, too, as far as it works on files.
 //!
 //! The commands work on the files of a node, not through its listeners. The binary passes in the configuration and the
 //! metadata store.
@@ -16,6 +16,7 @@ mod leftovers;
 pub mod log_directories;
 mod options;
 mod ownership;
+mod recover;
 mod release;
 mod scram_option;
 mod share_state;
@@ -40,6 +41,7 @@ pub use crate::options::{
     DependencyOptions, FormatOptions, HandoverOptions, InfoOptions, KafkaVersion, MappingOptions, ReleaseOptions,
     StorageCommand,
 };
+pub use crate::recover::{RecoverCommand, Terminal, recover};
 pub use crate::sizes::size;
 pub use crate::verify::VerifyOptions;
 

@@ -26,8 +26,9 @@ pub(crate) fn keep(directory: &Path, command: impl FnOnce() -> anyhow::Result<()
     if owner.uid() == ROOT || !rustix::process::geteuid().is_root() {
         return result;
     }
-    let given =
-        [".lock", METADATA_FOLDER].iter().try_for_each(|name| give(CWD, directory.join(name).as_os_str(), &owner));
+    let given = [".lock", "bootstrap.checkpoint", METADATA_FOLDER]
+        .iter()
+        .try_for_each(|name| give(CWD, directory.join(name).as_os_str(), &owner));
     result.and(given.with_context(|| format!("cannot give the files in {} back to their owner", directory.display())))
 }
 

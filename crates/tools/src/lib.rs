@@ -60,6 +60,7 @@ mod splittable_random;
 mod standard_error;
 mod standard_input;
 mod standard_output;
+mod stray_topics;
 mod table;
 mod times;
 mod tool;
@@ -78,6 +79,7 @@ pub use clap_complete::Shell;
 pub use completion::completion_script;
 pub use dead_letters::{DeadLettersOptions, dead_letters};
 pub use kafka_run_class::{RunClassError, command_of_class};
+pub use stray_topics::{StrayTopicOptions, stray_topics};
 pub use tool::KAFKA_VERSION;
 
 type Run = fn(&[String], &mut Output<'_>) -> Ended;

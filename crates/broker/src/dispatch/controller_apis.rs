@@ -13,11 +13,12 @@ use dohle_protocol::messages::{
     ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
     ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest,
     CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumRequest,
-    ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest, ReportLoadRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
-    UpdateFeaturesRequest, UpdateRaftVoterRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumOutageRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest,
+    IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
+    UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -27,7 +28,7 @@ use crate::authorization::access::Access;
 use crate::authorization::api::Api;
 use crate::dispatch::dispatcher::{Apis, Request};
 use crate::handlers::controller::{brokers, decide, describing, kafka_voters, quorum};
-use crate::handlers::{api_versions, delegation_tokens, describe_delegation_token};
+use crate::handlers::{api_versions, delegation_tokens, describe_delegation_token, describe_quorum_outage};
 use crate::request::context::client_identity;
 use crate::request::controller_context::ControllerContext;
 use crate::request::response::malformed_header;
@@ -81,6 +82,8 @@ served! {
         ControllerRegistrationRequest,
         AdmitStopRequest,
         ReportLoadRequest,
+        ReportLogsRequest,
+        RestoreTopicRequest,
     }
     answered {
         ApiVersionsRequest => describe_apis,
@@ -98,6 +101,7 @@ served! {
         DescribeAclsRequest => describing::acls,
         DescribeClusterRequest => describing::cluster,
         DescribeQuorumRequest => describing::quorum,
+        DescribeQuorumOutageRequest => describe_quorum_outage::at_controller,
         DescribeConfigsRequest => describing::configs,
         ListPartitionReassignmentsRequest => describing::reassignments,
     }
@@ -212,6 +216,7 @@ async fn describe_apis(context: ControllerContext<'_>) -> Result<Outcome, Decode
         apis.insert(ApiKey::SaslAuthenticate, SaslAuthenticateRequest::VERSIONS);
     }
     let mut response = api_versions::describe(apis.into_iter(), &image, &context.state.config, context.version);
+    response.founding = image.founding_state().to_field().filter(|_| is_own_client);
     // The first active controller asks the other voters which of the levels of a new cluster they support.
     if !(is_own_client && image.is_empty()) {
         api_versions::hide_own_feature(&mut response, &image);

@@ -43,9 +43,11 @@ mod describe_out_of_sync_replicas;
 mod describe_producers;
 mod describe_programs;
 mod describe_quorum;
+pub(crate) mod describe_quorum_outage;
 mod describe_rebalances;
 mod describe_share_group_health;
 mod describe_share_group_offsets;
+mod describe_stray_partitions;
 mod describe_topic_partitions;
 mod describe_traffic;
 mod describe_transactions;
@@ -78,6 +80,7 @@ mod read_share_group_state;
 mod read_share_group_state_summary;
 mod remove_raft_voter;
 mod renew_delegation_token;
+mod restore_topic;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod share_acknowledge;
@@ -111,19 +114,20 @@ use dohle_protocol::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
     DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
     DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
-    DescribeProgramsRequest, DescribeQuorumRequest, DescribeRebalancesRequest, DescribeShareGroupHealthRequest,
-    DescribeShareGroupOffsetsRequest, DescribeTopicPartitionsRequest, DescribeTrafficRequest,
-    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
-    ExpireDelegationTokenRequest, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest,
-    LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, PushTelemetryRequest,
-    ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-    StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest, DescribeRebalancesRequest,
+    DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest,
+    DescribeTopicPartitionsRequest, DescribeTrafficRequest, DescribeTransactionsRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest, ExpireDelegationTokenRequest,
+    FindCoordinatorRequest, GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest,
+    InitProducerIdRequest, InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest,
+    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    OffsetForLeaderEpochRequest, PushTelemetryRequest, ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest,
+    RemoveRaftVoterRequest, RenewDelegationTokenRequest, RestoreTopicRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest, ShareAcknowledgeRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
+    StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest,
+    SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -248,9 +252,11 @@ handlers! {
     describe_producers: DescribeProducersRequest,
     describe_programs: DescribeProgramsRequest,
     describe_quorum: DescribeQuorumRequest,
+    describe_quorum_outage: DescribeQuorumOutageRequest,
     describe_rebalances: DescribeRebalancesRequest,
     describe_share_group_health: DescribeShareGroupHealthRequest,
     describe_share_group_offsets: DescribeShareGroupOffsetsRequest,
+    describe_stray_partitions: DescribeStrayPartitionsRequest,
     describe_topic_partitions: DescribeTopicPartitionsRequest,
     describe_traffic: DescribeTrafficRequest,
     describe_transactions: DescribeTransactionsRequest,
@@ -281,6 +287,7 @@ handlers! {
     read_share_group_state_summary: ReadShareGroupStateSummaryRequest,
     remove_raft_voter: RemoveRaftVoterRequest,
     renew_delegation_token: RenewDelegationTokenRequest,
+    restore_topic: RestoreTopicRequest,
     sasl_authenticate: SaslAuthenticateRequest,
     sasl_handshake: SaslHandshakeRequest,
     share_acknowledge: ShareAcknowledgeRequest,

@@ -15,6 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
+use dohle_metadata::founding::FoundingState;
 use dohle_network::{CallError, Client};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
@@ -222,6 +223,11 @@ impl MetadataFetcher {
             return Err(FetchError::Unavailable("it runs Apache Kafka".to_owned()));
         }
         let (known, point) = self.newest.image_with_point();
+        let (own, told) = (known.founding_state(), FoundingState::from_field(client.versions().founding.as_deref()));
+        // A controller that had no metadata when the connection opened may have any founding by now.
+        if own.conflicts_with(told) || (own.has_metadata() && told == FoundingState::Empty) {
+            return Err(FetchError::Unavailable(format!("it has {told}")));
+        }
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),
             broker_id: -1,

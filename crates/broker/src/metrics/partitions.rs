@@ -136,6 +136,7 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
     let path = |directory: &HostedDirectory| directory.path().display().to_string();
     values.by_label(&DIRECTORY_FREE, online().map(|it| (path(it), it.recent_space().usable_bytes)));
     values.by_label(&DIRECTORY_FULL, online().map(|it| (path(it), it.is_almost_full())));
+    values.by_label(&DIRECTORY_TRUNCATED, online().map(|it| (path(it), it.truncated_bytes())));
     let failed = replicas.partitions().iter().filter(|partition| partition.directory().failure().is_some()).count();
     values.set(&OFFLINE_REPLICAS, failed);
 }

@@ -42,6 +42,7 @@ use crate::dispatch::dispatcher::Dispatcher;
 use crate::fetching::sessions::FetchSessions;
 use crate::metadata::controller_change::Forwarder;
 use crate::metadata::newest::NewestMetadata;
+use crate::metadata::outage::OutageWatch;
 use crate::metadata::published::PublishedMetadata;
 use crate::metadata::topic_creation::TopicCreation;
 use crate::node::address_quotas;
@@ -166,6 +167,7 @@ impl BrokerRole {
             published: published_sender,
             lifecycle: Arc::clone(&lifecycle),
             replica_directories: Arc::default(),
+            log_reports: Arc::default(),
             runtime: runtime.clone(),
         };
         let mut tasks = spawn_metadata_tasks(&state, publisher, options.metadata_directory, &failures);
@@ -314,6 +316,7 @@ fn broker_state(
         Forwarder { controller: controller.clone(), authorizer: authorizer.clone(), published: published.clone() };
     BrokerState {
         node_id: config.node_id,
+        outages: OutageWatch::new(&context.dialer, environment, config, controller.clone()),
         cluster_id: context.cluster_id.clone(),
         static_config: StaticConfig::new(Arc::clone(config)),
         request_elements: config.memory_budget().map(|budget| ElementBudget::new(budget.request_elements)),
@@ -350,7 +353,7 @@ fn broker_state(
     }
 }
 
-/// Starts the tasks that apply the metadata, and that tell the controller about the log directories.
+/// Starts the tasks that apply the metadata, and that tell the controller about log directories and logs.
 fn spawn_metadata_tasks(
     state: &BrokerState,
     publisher: MetadataPublisher,
@@ -365,6 +368,10 @@ fn spawn_metadata_tasks(
     replica_directories.check(image.load().topics().map(|topic| topic.id));
     let reporting =
         replica_directories.run(controller.clone(), peers.broker_epoch, Arc::clone(replicas), Arc::clone(image));
+    let log_reports = Arc::clone(&publisher.log_reports);
+    log_reports.check(image.load().topics().map(|topic| topic.id));
+    let reporting_logs =
+        log_reports.run(controller.clone(), peers.broker_epoch, Arc::clone(replicas), Arc::clone(image));
     let (publishing, publisher_panicked) = with_panics(publisher.run());
     let publisher_failed = async move {
         publisher_panicked.await;
@@ -374,6 +381,7 @@ fn spawn_metadata_tasks(
     let (mut tasks, runtime) = (JoinSet::new(), &environment.control_runtime);
     tasks.spawn_on(publishing, runtime);
     tasks.spawn_on(reporting, runtime);
+    tasks.spawn_on(reporting_logs, runtime);
     tasks.spawn_on(failures.clone().watch(publisher_failed), runtime);
     tasks.spawn_on(failures.clone().watch(directories_failed), runtime);
     tasks
@@ -474,8 +482,9 @@ fn registration(context: &NodeContext, options: &BrokerOptions) -> BrokerRegistr
         min_supported_version: range.min,
         max_supported_version: range.max,
     };
-    let own_features =
-        [features::READABLE_RECORDS, features::RETAINS_DELETES].into_iter().chain(partition_budget_feature(config));
+    let own_features = [features::READABLE_RECORDS, features::RETAINS_DELETES, features::REPORTS_LOGS]
+        .into_iter()
+        .chain(partition_budget_feature(config));
     // Only known if the same broker epoch cleanly closed all directories.
     let mut epochs = logs.iter().map(LogDirectory::clean_broker_epoch);
     let first = epochs.next().flatten();

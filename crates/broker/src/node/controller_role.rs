@@ -22,10 +22,12 @@ use crate::authentication::{Authenticators, ScramUsers};
 use crate::dispatch::controller_apis::ControllerApis;
 use crate::dispatch::dispatcher::Dispatcher;
 use crate::metadata::newest::{MetadataFetcher, NewestMetadata};
+use crate::metadata::outage::OutageWatch;
 use crate::node::auto_balance::balance;
 use crate::node::connection_settings::between_controllers;
 use crate::node::context::NodeContext;
 use crate::node::controller_registration::{register, registration, with_way_back};
+use crate::node::directories::has_partitions;
 use crate::node::dynamic_settings::use_stored_stores;
 use crate::node::listeners::{ListenError, Listeners};
 use crate::node::token_expiry::remove_expired_tokens;
@@ -60,6 +62,9 @@ pub enum ControllerError {
          listeners or advertised.listeners"
     )]
     NoAddress,
+    /// The majority of the voters has another founding.
+    #[error("{0}")]
+    OtherFounding(String),
     /// Nobody could log in on a listener.
     #[error(transparent)]
     Login(#[from] SaslConfigError),
@@ -113,6 +118,7 @@ impl ControllerRole {
             cluster_id: cluster_id.clone(),
             directory_id,
             metadata_directory: config.metadata_log_dir.clone(),
+            has_partitions: has_partitions(environment, config).await,
             open_store,
             replicas,
             controllers,
@@ -131,7 +137,12 @@ impl ControllerRole {
         let unclean_interval = unclean_interval.max(UNCLEAN_INTERVAL_MIN);
         let mut tasks = JoinSet::new();
         let server = (!addresses.is_empty()).then(|| serve(context, &quorum, listeners, &mut tasks)).transpose()?;
-        quorum.wait_for_leader().await?;
+        tokio::select! {
+            led = quorum.wait_for_leader() => led?,
+            reason = OutageWatch::new(&context.dialer, environment, config, quorum.controller()).run() => {
+                return Err(ControllerError::OtherFounding(reason));
+            }
+        }
         let (disk, directory) = (Arc::clone(&environment.disk), config.metadata_log_dir.clone());
         if let Err(error) = environment.offload.run(move || lock_kafka_out(&*disk, &directory)).await {
             tracing::warn!(%error, "cannot write quorum-state, which keeps Apache Kafka out of the metadata");
@@ -196,6 +207,7 @@ fn serve(
     let users = ScramUsers::new(&newest, cluster_id, quorum.first_accounts());
     let authenticators = Authenticators::new(&config.controller_listeners, config, &users, dialer.oauth())?;
     let state = ControllerState {
+        outages: OutageWatch::new(dialer, environment, config, controller.clone()),
         authorizer: authorizer.clone(),
         cluster_id: cluster_id.clone(),
         config: Arc::clone(config),

@@ -1,11 +1,13 @@
 //! Locks the log directories of a node, and checks that they belong to it.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
-use dohle_log::{LogDirectory, LogDirectoryError, MetaProperties};
+use dohle_log::{LogDirectory, LogDirectoryError, MetaProperties, is_partition_folder};
 use dohle_model::DirectoryId;
+use dohle_quorum::METADATA_FOLDER;
 use dohle_replication::{UnopenedDirectory, release_spare_space};
 use dohle_seams::{Environment, OffloadExt};
 
@@ -90,4 +92,22 @@ pub(crate) async fn open_directories(
         Ok(Directories { logs, unopened, metadata, metadata_id })
     };
     environment.offload.run(open).await
+}
+
+/// Whether a log directory holds a partition.
+pub(crate) async fn has_partitions(environment: &Environment, config: &ServerConfig) -> bool {
+    let (disk, log_dirs) = (Arc::clone(&environment.disk), config.log_dirs.clone());
+    // One that cannot be read may do so. Voters that were formatted together do not wait for it: they ask each other.
+    let may_be_hidden = !config.founders().is_empty();
+    let search = move || {
+        log_dirs.iter().any(|path| match disk.list(path) {
+            Ok(entries) => entries.iter().any(|entry| {
+                let is_candidate = entry.is_directory && entry.name != METADATA_FOLDER;
+                // `lost+found` cannot be read without root.
+                is_candidate && is_partition_folder(&*disk, &path.join(&entry.name)).unwrap_or(false)
+            }),
+            Err(error) => may_be_hidden && error.kind() != ErrorKind::NotFound,
+        })
+    };
+    environment.offload.run(search).await
 }

@@ -17,6 +17,7 @@ mod joining;
 pub(crate) mod lifecycle;
 pub(crate) mod listeners;
 mod load_reports;
+mod log_reports;
 pub(crate) mod publisher;
 pub(crate) mod removed_directories;
 pub(crate) mod replica_directories;
@@ -40,7 +41,7 @@ use tokio::task::JoinSet;
 use crate::accounting::metering::ClientQuotaManager;
 use crate::authorization::access::AuditedAuthorizer;
 use crate::authorization::ineffective_acls::warn_of_ineffective_acls;
-use crate::metadata::founding::found_quorum;
+use crate::metadata::outage::OutageWatch;
 use crate::metrics::{NodeMonitor, Sources};
 use crate::node::broker_role::{BrokerError, BrokerOptions, BrokerRole};
 use crate::node::connection_settings::{SettingError, connection_limits};
@@ -104,7 +105,7 @@ pub enum NodeError {
 #[derive(Debug)]
 enum MetadataSource {
     Controller(Box<ControllerRole>),
-    Followed(MetadataFollower),
+    Followed(Box<MetadataFollower>),
 }
 
 impl MetadataSource {
@@ -121,7 +122,7 @@ impl MetadataSource {
         let controllers =
             Arc::new(ControllerConnections::new(dialer.clone(), addresses, client_id.clone(), runtime.clone()));
         if !config.roles.controller {
-            return Ok(Self::Followed(MetadataFollower::start(controllers, environment, config, cluster_id)));
+            return Ok(Self::Followed(Box::new(MetadataFollower::start(controllers, environment, config, cluster_id))));
         }
         let replicas = Arc::new(ReplicaConnections::new(dialer.clone(), client_id, runtime));
         let options = ControllerOptions { directory_id, listeners, open_store, replicas, controllers };
@@ -218,11 +219,8 @@ impl Node {
 
         let metadata = MetadataSource::start(&context, metadata_id, controller_listeners, open_store).await?;
         tasks.spawn_on(failures.clone().watch(metadata.failed()), &environment.data_runtime);
-        if let Some(role) = metadata.controller_role().filter(|_| !config.founders().is_empty()) {
-            let founding =
-                found_quorum(role.quorum.service(), context.dialer.clone(), environment.clone(), Arc::clone(config));
-            tasks.spawn_on(founding, &environment.control_runtime);
-        }
+        let outages = OutageWatch::new(&context.dialer, environment, config, metadata.controller());
+        tasks.spawn_on(failures.clone().watch(outages.run()), &environment.control_runtime);
         let (controller, subscription) = (metadata.controller(), metadata.subscribe());
         if context.authorizer.is_some() {
             tasks.spawn_on(warn_of_ineffective_acls(metadata.subscribe()), &environment.control_runtime);

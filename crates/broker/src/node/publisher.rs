@@ -18,6 +18,7 @@ use crate::coordination::coordinators::{Coordinators, deleted_topics};
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::dynamic_settings::{DynamicSettings, warn_of_no_effect};
 use crate::node::lifecycle::Lifecycle;
+use crate::node::log_reports::LogReports;
 use crate::node::replica_directories::ReplicaDirectories;
 use crate::sharing::SharePartitionManager;
 
@@ -38,6 +39,8 @@ pub(crate) struct MetadataPublisher {
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// Reports the log directories of new replicas.
     pub(crate) replica_directories: Arc<ReplicaDirectories>,
+    /// Reports the logs of partitions without a leader.
+    pub(crate) log_reports: Arc<LogReports>,
     /// Runs background work.
     pub(crate) runtime: Handle,
 }
@@ -78,6 +81,7 @@ impl MetadataPublisher {
             self.lifecycle.directories_cordoned(self.replicas.cordoned_directories());
         }
         self.replica_directories.check(delta.touched.topics());
+        self.log_reports.check(delta.touched.topics());
         // Tiering withdraws the replicas of a topic.
         let configured = delta.touched.topic_configs().filter_map(|name| Some(delta.to.topic(&name)?.id));
         self.replica_directories.check(configured);

@@ -14,14 +14,16 @@
 //! as those of Kafka's brokers do: a controller that is not active logs a stack trace for a heartbeat. They take their
 //! form in [`kafka_controllers`].
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use dohle_metadata::features::KRAFT_VERSION;
+use dohle_metadata::founding::FoundingState;
 use dohle_network::{Call, CallError, Client, ClientResponse};
 use dohle_protocol::messages::DescribeQuorumResponse;
 use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_quorum::{
-    ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, QuorumError,
+    ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, OwnFounding, QuorumError,
     describe_quorum_request,
 };
 use futures_util::StreamExt;
@@ -64,7 +66,7 @@ enum Purpose {
     /// Everything else.
     Requests,
     /// The requests of clients to a controller of Apache Kafka. It works on one request of a connection at a time, so a
-    /// slow one would hold up changes of the ISR.
+    /// slow one would hold up changes of the ISR. So would an election that waits for a replica at one of Dohle's.
     Envelopes,
 }
 
@@ -89,6 +91,7 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
                 | ApiKey::AssignReplicasToDirs
                 | ApiKey::AllocateProducerIds
                 | ApiKey::DescribeQuorum
+                | ApiKey::ReportLogs
         )
 }
 
@@ -178,6 +181,7 @@ pub(crate) struct ControllerConnections {
     location: watch::Sender<Location>,
     /// A controller that has been converted takes no part in what remains of Kafka's quorum.
     may_ask_kafka: bool,
+    founding: OnceLock<OwnFounding>,
 }
 
 impl ControllerConnections {
@@ -185,7 +189,14 @@ impl ControllerConnections {
     pub(crate) fn new(dialer: Dialer, addresses: Vec<Address>, client_id: String, runtime: Handle) -> Self {
         let may_ask_kafka = !dialer.is_controller();
         let pool = ConnectionPool::new(dialer, client_id, runtime);
-        Self { addresses, voters: Mutex::default(), pool, location: watch::Sender::default(), may_ask_kafka }
+        Self {
+            addresses,
+            voters: Mutex::default(),
+            pool,
+            location: watch::Sender::default(),
+            may_ask_kafka,
+            founding: OnceLock::new(),
+        }
     }
 
     /// The addresses in the order in which they are tried. Each `turn` begins with another one, unless the active one
@@ -200,6 +211,30 @@ impl ControllerConnections {
         known.active.iter().cloned().chain(addresses).collect()
     }
 
+    /// Returns the connection to a controller, unless that may have another founding than this node.
+    async fn connect(&self, address: &Address, purpose: Purpose) -> Result<Client, String> {
+        let open = async || {
+            let client =
+                self.pool.client(Destination::Controller, address, purpose).await.map_err(|it| it.to_string())?;
+            let told = FoundingState::from_field(client.versions().founding.as_deref());
+            Ok::<_, String>((client, told))
+        };
+        let (mut client, mut told) = open().await?;
+        let own = self.founding.get().map_or(FoundingState::Empty, OwnFounding::get);
+        // A controller tells its founding when the connection opens. One that had none then may have any by now.
+        let is_undecided = |told| own.has_metadata() && told == FoundingState::Empty;
+        if is_undecided(told) {
+            self.pool.close(&client);
+            (client, told) = open().await?;
+        }
+        let joins_rebuilt = purpose == Purpose::Metadata && told.replaces(own);
+        if is_undecided(told) || (own.conflicts_with(told) && !joins_rebuilt) {
+            self.pool.on_refusal(address, purpose);
+            return Err(format!("the controller at {}:{} has {told}, and this node has {own}", address.0, address.1));
+        }
+        Ok(client)
+    }
+
     /// Returns the connection to the active controller. If that is not known, or slow to connect, returns the first
     /// other one.
     async fn route(&self, purpose: Purpose, turn: usize) -> Result<Route, QuorumError> {
@@ -211,15 +246,13 @@ impl ControllerConnections {
             loop {
                 let next = candidates.next();
                 let is_last = next.is_none();
-                attempts.extend(next.map(|address| async move {
-                    (self.pool.client(Destination::Controller, &address, purpose).await, address)
-                }));
+                attempts.extend(next.map(|address| async move { (self.connect(&address, purpose).await, address) }));
                 match timeout(UNTIL_NEXT_ADDRESS, attempts.next()).await {
                     _ if self.location.borrow().changes != known.changes => continue 'again,
                     Ok(Some((Ok(client), address))) => {
                         return Ok(Route { address, controller_id: self.pool.node_id(&client), client, known });
                     }
-                    Ok(Some((Err(error), _))) => reason = error.to_string(),
+                    Ok(Some((Err(error), _))) => reason = error,
                     Ok(None) => return Err(QuorumError::Unreachable(reason)),
                     // Those that have refused may accept by now.
                     Err(_) if is_last => continue 'again,
@@ -396,7 +429,8 @@ impl ControllerConnections {
             Ok(())
         };
         loop {
-            let is_for_envelope = call.client.is_some() && self.location.borrow().is_kafkas;
+            let is_for_envelope =
+                call.client.is_some() && (self.location.borrow().is_kafkas || call.api_key == ApiKey::ElectLeaders);
             let connection = if is_for_envelope { Purpose::Envelopes } else { purpose };
             let route = timeout_at(deadline, self.route(connection, turn.wrapping_add(redirections))).await;
             let route = match route.map_err(|_| QuorumError::TimedOut)? {
@@ -522,6 +556,10 @@ impl ControllerLink for ControllerConnections {
 
     fn set_voters(&self, addresses: Vec<Address>) {
         *self.voters.lock() = addresses;
+    }
+
+    fn set_founding(&self, own: OwnFounding) {
+        self.founding.get_or_init(|| own);
     }
 
     fn kraft_version(&self) -> Option<i16> {

@@ -24,6 +24,7 @@ use crate::coordination::transaction_markers::MarkerWriter;
 use crate::coordination::transaction_verification::TransactionVerifier;
 use crate::fetching::sessions::FetchSessions;
 use crate::metadata::controller_change::Forwarder;
+use crate::metadata::outage::OutageWatch;
 use crate::metadata::published::PublishedMetadata;
 use crate::metadata::topic_creation::TopicCreation;
 use crate::outbound::peers::BrokerConnections;
@@ -78,4 +79,6 @@ pub(crate) struct BrokerState {
     pub(crate) suspected: Arc<SuspectedBrokers>,
     /// Lets requests wait for later versions of `image`.
     pub(crate) published: PublishedMetadata,
+    /// Explains why no controller is active.
+    pub(crate) outages: OutageWatch,
 }

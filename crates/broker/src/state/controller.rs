@@ -14,6 +14,7 @@ use crate::accounting::errors::RequestErrors;
 use crate::accounting::metering::ClientQuotaManager;
 use crate::authorization::access::{Access, AuditedAuthorizer};
 use crate::metadata::newest::NewestMetadata;
+use crate::metadata::outage::OutageWatch;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::process::loggers::Loggers;
 
@@ -37,6 +38,8 @@ pub(crate) struct ControllerState {
     pub(crate) loggers: Arc<dyn Loggers>,
     /// The advertised addresses of the listeners.
     pub(crate) endpoints: Vec<broker_registration_request::Listener>,
+    /// Explains why no controller is active.
+    pub(crate) outages: OutageWatch,
 }
 
 impl ControllerState {

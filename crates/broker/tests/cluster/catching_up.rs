@@ -159,6 +159,8 @@ fn request_that_was_authorized_without_metadata_does_not_wait_for_some() {
         let mut image = Arc::<Image>::default();
         for id in NODES.into_iter().cycle() {
             let mut client = connect_to_controller(&network, [10, 0, 1, id]).await;
+            // A simulated listener accepts connections before its node serves them.
+            client.api_versions().await.unwrap();
             let (offset, sent) = (image.metadata_offset(), Instant::now());
             let request = FollowMetadataRequest {
                 broker_id: 9,

@@ -77,7 +77,7 @@ fn broker_alone_follows_whichever_controller_is_active() {
 
 /// The voters by `node.id` and directory, and the observers, as the active controller describes them. Empty while there
 /// is none.
-async fn members(network: &Arc<SimulatedNetwork>, node: u8) -> (Vec<(i32, Uuid)>, Vec<i32>) {
+pub(crate) async fn members(network: &Arc<SimulatedNetwork>, node: u8) -> (Vec<(i32, Uuid)>, Vec<i32>) {
     let mut client = connect(network, node).await.unwrap();
     let partition = PartitionData { partition_index: 0 };
     let topic = TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![partition] };

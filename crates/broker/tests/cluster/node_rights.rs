@@ -124,7 +124,11 @@ fn controller_that_has_missed_an_acl_catches_up_and_keeps_no_broker_out() {
     for id in 1..=4 {
         cluster.reconfigure(id, &plain(id, (id <= 3).then(|| format!("10.0.1.{id}"))));
     }
-    // The third controller has never run.
+    // The third controller has a log from before the ACL. Without any, it would have no vote.
+    (1..=3).for_each(|id| cluster.reconfigure(id, "super.users=User:ANONYMOUS;User:node\n"));
+    cluster.start(&[1, 2, 3]);
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.reconfigure(3, "super.users=User:ANONYMOUS\n");
     found_with_cluster_action(&mut cluster, &[1, 2]);
     cluster.start(&[1, 3]);
     cluster.start(&[2]);

@@ -438,6 +438,17 @@ impl Cluster {
         machine.disk = formatted_disk(seed + (u64::from(id) << 24), &machine.config, CLUSTER_ID, directory_id);
     }
 
+    /// Gives a stopped node a disk that it has had before, and returns its present one.
+    pub(crate) fn swap_disk(&mut self, id: u8, disk: Arc<SimulatedDisk>) -> Arc<SimulatedDisk> {
+        let machine = self.machine(id);
+        assert!(machine.life.is_none(), "node {id} is running");
+        std::mem::replace(&mut machine.disk, disk)
+    }
+
+    pub(crate) fn config(&self, id: u8) -> Arc<ServerConfig> {
+        Arc::clone(&self.machines.iter().find(|machine| machine.id == id).expect("the node exists").config)
+    }
+
     /// Sets by how much the wall clock of a machine is wrong.
     pub(crate) fn set_clock_error(&mut self, id: u8, milliseconds: i64) {
         self.machine(id).clock_error_ms.store(milliseconds, Ordering::Relaxed);

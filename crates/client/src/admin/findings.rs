@@ -176,7 +176,7 @@ impl Finding {
                 "Enlarge the disk, lower the retention of large topics, or move replicas away."
             }
             Self::NoActiveController { .. } => {
-                "Start a majority of the controllers, and check that they reach each other."
+                "Start a majority of the controllers, and check that they reach each other. If their disks are lost, see `dohle recover --help`."
             }
             Self::ControllerSilent(_) => {
                 "Start it again, or check its network. The cluster needs a majority of its controllers."

@@ -20,7 +20,7 @@ fn elect(cluster: &mut Cluster, election_type: i8, asked: Option<&[(&str, &[i32]
             .collect()
     };
     let request = ElectLeadersRequest { election_type, topic_partitions: asked.map(topics), ..Default::default() };
-    let response = cluster.controller.elect_leaders(&request);
+    let response = cluster.controller.elect_leaders(&request, cluster.now);
     cluster.commit();
     response
 }

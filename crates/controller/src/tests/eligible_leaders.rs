@@ -275,11 +275,8 @@ fn unclean_election_prefers_replicas_that_have_kept_their_disks() {
         assert_eq!(assign(&mut cluster, epoch, directory(1, 0), None, 0), (0, Some(0)));
         assert_eq!(state(&cluster), offline);
         let topic_partitions = Some(vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![0] }]);
-        cluster.controller.elect_leaders(&ElectLeadersRequest {
-            election_type: 1,
-            topic_partitions,
-            ..Default::default()
-        });
+        let request = ElectLeadersRequest { election_type: 1, topic_partitions, ..Default::default() };
+        cluster.controller.elect_leaders(&request, cluster.now);
         cluster.commit();
         assert_eq!(state(&cluster), elected);
     }

@@ -19,6 +19,7 @@ mod partition_reassignments;
 mod placement;
 mod properties;
 mod quota_changes;
+mod recovery;
 mod registration;
 mod safe_stop;
 mod update_features;

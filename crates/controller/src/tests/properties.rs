@@ -122,7 +122,7 @@ fn perform(cluster: &mut Cluster, ask: &Ask) {
         Ask::Elect { unclean } => {
             let election_type = i8::from(*unclean);
             let request = ElectLeadersRequest { election_type, topic_partitions: None, ..Default::default() };
-            cluster.controller.elect_leaders(&request);
+            cluster.controller.elect_leaders(&request, cluster.now);
         }
         Ask::Reassign { name, partition, replicas, keeps_factor } => {
             let name = NAMES[usize::from(*name)].to_owned();

@@ -4,18 +4,24 @@
 //! every founder has answered that it is empty, and names each by the directory id in its answer. So a controller that
 //! has lost its disk neither founds a second cluster nor passes for the voter that it was: it joins as any new
 //! controller does.
+//!
+//! Controllers that were formatted with their voters ask the same question once, to learn whether the cluster exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::ServerConfig;
+use dohle_metadata::founding::FoundingState;
 use dohle_model::DirectoryId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
 use dohle_seams::RandomnessExt;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::consensus::network::{Lane, ReplicaLink};
 use crate::consensus::replica::{Endpoint, Endpoints, Member, ReplicaKey};
@@ -23,12 +29,17 @@ use crate::consensus::replica_service::ReplicaService;
 use crate::consensus::types::SeededRuntime;
 
 /// The kind of the message that asks a controller whether it is empty. It is far from those of the consensus library.
-const QUESTION: i8 = 64;
+pub(crate) const QUESTION: i8 = 64;
 /// The body of the answer of an empty controller.
 const EMPTY: &[u8] = b"empty";
 /// The receiver of a question to a bootstrap server, whose id is not known.
 const ANY_NODE: i32 = -1;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long a controller that was formatted with its voters waits for the others before it stands for election.
+const FIRST_ANSWER_MAX: Duration = Duration::from_secs(2);
+/// How long a founder listens before it counts as empty. Voters that are no founders may have the metadata, and nobody
+/// knows of them until they call.
+const UNTIL_EMPTY: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// How often the log repeats what the founder waits for.
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
@@ -38,7 +49,9 @@ const REPORT_AGAIN: Duration = Duration::from_secs(30);
 enum Answer {
     /// It has never been part of a cluster, at least not with this directory.
     Empty(DirectoryId),
-    /// It has metadata or partitions.
+    /// It has committed metadata.
+    Metadata,
+    /// It has a log or partitions, or knows of a controller with metadata.
     Member,
     /// The reason why it has said neither.
     Unknown(String),
@@ -58,7 +71,7 @@ fn decide(answers: &[(i32, Answer)]) -> Step {
     let (mut voters, mut missing) = (Vec::new(), Vec::new());
     for (id, answer) in answers {
         match answer {
-            Answer::Member => return Step::Join,
+            Answer::Metadata | Answer::Member => return Step::Join,
             _ if *id == ANY_NODE => {}
             Answer::Empty(directory) => voters.push(ReplicaKey { id: *id, directory: *directory }),
             Answer::Unknown(reason) => missing.push(format!("node {id}: {reason}")),
@@ -73,29 +86,19 @@ fn founder_ids(config: &ServerConfig) -> String {
 }
 
 impl ReplicaService {
-    /// Whether a message is for [`answer_founder`](Self::answer_founder).
-    #[must_use]
-    pub fn is_from_founder(message: &ConsensusRequest) -> bool {
-        message.kind == QUESTION
-    }
-
-    /// Tells the first founder whether this controller is empty. A node that `has_partitions` knows of a cluster even
-    /// if its metadata is lost.
-    pub async fn answer_founder(
-        &self,
-        message: &ConsensusRequest,
-        config: &ServerConfig,
-        has_partitions: bool,
-    ) -> ConsensusResponse {
-        let (own_id, founders) = (self.own_key.id, founder_ids(config));
+    /// Tells the first founder whether this controller is empty. Even without metadata, it may know of a cluster.
+    pub(crate) async fn answer_founder(&self, message: &ConsensusRequest) -> ConsensusResponse {
+        let (own_id, founders) = (self.own_key.id, founder_ids(&self.config));
         let reason = if message.cluster_id != *self.cluster_id {
             format!("it belongs to cluster {}", self.cluster_id)
-        } else if has_partitions || !self.has_empty_log().await {
+        } else if self.changes.metrics.foundings.knows_cluster() || !self.has_empty_log().await {
             return ConsensusResponse::default();
         } else if message.receiver_id != own_id {
             format!("node {own_id} has this address")
         } else if message.body != founders.as_bytes() {
             format!("its controller.quorum.founders lists the nodes [{founders}]")
+        } else if self.started.elapsed() < UNTIL_EMPTY {
+            "it has just started".to_owned()
         } else {
             let directory_id = self.changes.own_directory.0;
             return ConsensusResponse { directory_id, body: Bytes::from_static(EMPTY), ..ConsensusResponse::default() };
@@ -111,16 +114,14 @@ impl ReplicaService {
 
     /// Founds the quorum if this controller is the first founder and all founders are empty. Returns once that is done,
     /// or is known to be wrong. Until then, it goes on asking.
-    pub async fn found_quorum(&self, link: &dyn ReplicaLink, config: &ServerConfig, has_partitions: bool) {
+    pub(crate) async fn found_quorum(self, link: Arc<dyn ReplicaLink>) {
+        let (config, link, foundings) = (&*self.config, &*link, &self.changes.metrics.foundings);
         let founders = config.founders();
         let Some((first, ..)) = founders.first() else { return };
         if !self.has_empty_log().await {
             return;
         }
-        if has_partitions {
-            tracing::warn!(
-                "this node has partitions but no metadata, so it founds no cluster, and waits for the other controllers"
-            );
+        if foundings.knows_cluster() {
             return;
         }
         if *first != self.own_key.id {
@@ -138,10 +139,15 @@ impl ReplicaService {
         let servers = servers.filter(|(_, server)| founders.values().all(|founder| founder != server));
         let others: Vec<_> = founders.clone().into_iter().skip(1).chain(servers).collect();
         let mut reported = None::<Instant>;
+        if !others.is_empty() {
+            sleep_until(self.started + UNTIL_EMPTY).await;
+        }
         while self.has_empty_log().await {
-            let asking = others.iter().map(async |(id, at)| (*id, self.ask(link, config, *id, at.clone()).await));
+            let asking = others.iter().map(async |(id, at)| (*id, self.ask(link, *id, at.clone(), ANSWER_MAX).await));
             let mut answers = join_all(asking).await;
-            answers.push((self.own_key.id, Answer::Empty(self.changes.own_directory)));
+            let own =
+                if foundings.knows_cluster() { Answer::Member } else { Answer::Empty(self.changes.own_directory) };
+            answers.push((self.own_key.id, own));
             match decide(&answers) {
                 Step::Found(voters) => return self.initialize(&voters, &founders).await,
                 Step::Join => return tracing::info!("this controller is empty, but its cluster exists: it joins"),
@@ -159,21 +165,48 @@ impl ReplicaService {
         }
     }
 
-    async fn ask(&self, link: &dyn ReplicaLink, config: &ServerConfig, id: i32, at: Endpoint) -> Answer {
+    /// Asks the other `voters` and the controllers of the configuration once whether they have metadata, and returns
+    /// whether one of them has.
+    pub(crate) async fn finds_cluster(&self, link: &dyn ReplicaLink, voters: &BTreeMap<ReplicaKey, Member>) -> bool {
+        let listener = &self.changes.listener;
+        let configured = self.config.controller_addresses.iter().cloned();
+        let own = voters.get(&self.own_key).into_iter().map(|own| &own.endpoints).chain([&self.changes.own_endpoints]);
+        let own: Vec<_> = own.flat_map(|own| &own.0).map(|it| (it.host.clone(), it.port)).collect();
+        let listed = voters.values().flat_map(|it| &it.endpoints.0).map(|it| (it.host.clone(), it.port));
+        let addresses: BTreeSet<_> = configured.chain(listed).collect();
+        // The only address is that of this node, under whatever name.
+        let others = addresses.iter().filter(|address| addresses.len() > 1 && !own.contains(address));
+        let asking = others.cloned().map(|(host, port)| {
+            self.ask(link, ANY_NODE, Endpoint { listener: listener.clone(), host, port }, FIRST_ANSWER_MAX)
+        });
+        let mut answers: FuturesUnordered<_> = asking.collect();
+        while let Some(answer) = answers.next().await {
+            if answer == Answer::Metadata {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn ask(&self, link: &dyn ReplicaLink, id: i32, at: Endpoint, answer_max: Duration) -> Answer {
         let question = ConsensusRequest {
             cluster_id: self.cluster_id.to_string(),
             sender_id: self.own_key.id,
             sender_directory_id: self.own_key.directory.0,
             receiver_id: id,
             kind: QUESTION,
-            body: founder_ids(config).into(),
+            body: founder_ids(&self.config).into(),
             ..ConsensusRequest::default()
         };
-        let response = match link.exchange(at, Lane::Snapshots, question, Instant::now() + ANSWER_MAX).await {
+        let response = match link.exchange(at, Lane::Snapshots, question, Instant::now() + answer_max).await {
             Ok(response) => response,
             Err(error) => return Answer::Unknown(error.to_string()),
         };
+        let founding = response.founding.as_deref();
+        // This replica is empty, so no founding conflicts with its own.
+        let _ = self.changes.metrics.foundings.check(self.own_key.id, id, founding);
         match response.error_code {
+            _ if FoundingState::from_field(founding).has_metadata() => Answer::Metadata,
             0 if response.body == EMPTY => Answer::Empty(DirectoryId(response.directory_id)),
             // An earlier release takes the question for a message to another replica.
             code if code == 0 || code == ErrorCode::InvalidVoterKey.code() => Answer::Member,

@@ -2,6 +2,7 @@
 //! the leader removes observers that have gone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ use dohle_protocol::messages::{
     AddRaftVoterRequest, ConsensusRequest, ConsensusResponse, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
     UpdateRaftVoterResponse,
 };
+use dohle_seams::{Environment, OffloadExt};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::consensus::moved_voters;
 use crate::consensus::peer_codec::{Kind, encode_endpoints};
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::replica::{Endpoint, Endpoints, ReplicaKey};
@@ -50,6 +53,24 @@ pub(crate) async fn announce_leader(raft: Raft, metrics: Metrics, link: Arc<dyn 
                 return;
             },
             () = sleep(INTERVAL), if has_others => {}
+        }
+    }
+}
+
+/// Deletes the file of `dohle recover addresses` once the log has its addresses, because voters may move back.
+pub(crate) async fn forget_moves(metrics: Metrics, environment: Environment, folder: PathBuf) {
+    if metrics.moved_voters.is_empty() {
+        return;
+    }
+    while !metrics.has_recorded_moves() {
+        sleep(JOIN_AGAIN).await;
+    }
+    metrics.moved_voters.clear();
+    let disk = environment.disk;
+    match environment.offload.run(move || disk.remove_file(&folder.join(moved_voters::FILE))).await {
+        Ok(()) => tracing::info!("the metadata log has the new addresses of all voters"),
+        Err(error) => {
+            tracing::warn!(%error, file = moved_voters::FILE, "cannot delete a file that is no longer needed")
         }
     }
 }
@@ -92,11 +113,12 @@ impl Membership {
                 self.tidy_up(&mut observers_since).await;
             } else {
                 observers_since.clear();
-                if !self.metrics.voter_keys().contains(&own) {
+                // The voters of a replica that is held back are only those that it was formatted with.
+                if !self.metrics.voter_keys().contains(&own) || self.metrics.is_held_back() {
                     if observes_since.is_none_or(|since| since.elapsed() > OBSERVE_AGAIN) {
                         observes_since = self.observe().await.then(Instant::now);
                     }
-                    if members > 0 && self.config.controller_quorum_auto_join_enable {
+                    if members > 0 && !self.metrics.is_held_back() && self.config.controller_quorum_auto_join_enable {
                         self.join().await;
                     }
                 }
@@ -131,6 +153,9 @@ impl Membership {
         let deadline = Instant::now() + REQUEST_MAX;
         let change = if let Some(voters) = self.metrics.unfinished_voters() {
             ChangeMembers::ReplaceAllVoters(voters)
+        } else if let Some(voter) = self.metrics.returned_voter() {
+            tracing::info!(voter = voter.id, "adding a voter to the rebuilt metadata quorum");
+            ChangeMembers::AddVoterIds(BTreeSet::from([voter]))
         } else {
             let gone = self.metrics.gone_observers(observers_since, SILENCE_MAX, &self.replaced.lock());
             if gone.is_empty() {
@@ -153,6 +178,7 @@ impl Membership {
             sender_id: own.id,
             sender_directory_id: own.directory.0,
             kind: Kind::Observe.code(),
+            founding: self.metrics.foundings.field(),
             body: encode_endpoints(&self.changes.own_endpoints),
             ..ConsensusRequest::default()
         };
@@ -198,7 +224,8 @@ impl Membership {
     /// The addresses of this voter, if they differ from those by which the others reach it.
     fn new_endpoints(&self) -> Option<Endpoints> {
         let own_key = self.changes.own_key;
-        let Endpoints(recorded) = self.metrics.endpoints_of(own_key);
+        let (Endpoints(recorded), Endpoints(used)) =
+            (self.metrics.recorded_endpoints_of(own_key), self.metrics.endpoints_of(own_key));
         let is_static = self.metrics.quorum_kind() != QuorumKind::Dynamic;
         if is_static || recorded.is_empty() || !self.metrics.voter_keys().contains(&own_key) {
             return None;
@@ -206,7 +233,7 @@ impl Membership {
         let mut own = self.changes.own_endpoints.0.clone();
         // A node that does not know its own name was recorded with the host from which it called.
         for endpoint in own.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
-            let known = recorded.iter().find(|it| it.listener == endpoint.listener).or(recorded.first())?;
+            let known = used.iter().find(|it| it.listener == endpoint.listener).or(used.first())?;
             endpoint.host.clone_from(&known.host);
         }
         let is_recorded = own.len() == recorded.len() && own.iter().all(|endpoint| recorded.contains(endpoint));

@@ -180,8 +180,17 @@ impl Peer {
         kind: Kind,
         request: &VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let stands = || match self.peers.members.get().is_some_and(Metrics::is_held_back) {
+            true => Err(self.unreachable("not asked, because this replica has lost its metadata")),
+            false => Ok(()),
+        };
+        stands()?;
         let body = peer_codec::encode_vote_request(request);
-        self.exchange(Lane::Votes, kind, body, self.peers.answer_max, peer_codec::decode_vote_response).await
+        let decode = peer_codec::decode_vote_response;
+        let response = self.exchange(Lane::Votes, kind, body, self.peers.answer_max, decode).await?;
+        // Another voter may have told of the cluster in the meantime.
+        stands()?;
+        Ok(response)
     }
 
     /// Logs when the replica stops or begins to answer.
@@ -256,7 +265,8 @@ impl Peer {
         let Some(endpoint) = self.endpoint() else {
             return Err(self.unreachable("its address is not known").into());
         };
-        let Peers { link, cluster_id, own_key, .. } = &self.peers;
+        let Peers { link, cluster_id, own_key, members, .. } = &self.peers;
+        let Some(members) = members.get() else { return Err(self.unreachable("this replica is starting").into()) };
         let message = ConsensusRequest {
             cluster_id: cluster_id.to_string(),
             sender_id: own_key.id,
@@ -267,6 +277,7 @@ impl Peer {
             kind: kind.code(),
             confirmed_term: number(confirmed.map(|end| end.leader_id.term)),
             confirmed_index: number(confirmed.map(|end| end.index)),
+            founding: members.foundings.field(),
             body,
         };
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
@@ -286,15 +297,15 @@ impl Peer {
         }
         let answered = match response {
             Err(error) => Err(error.to_string()),
-            Ok(response) if response.error_code == ErrorCode::None.code() => Ok(response),
-            Ok(response) => Err(response.error_message.unwrap_or_default()),
+            Ok(response) => match members.foundings.check(own_key.id, self.key.id, response.founding.as_deref()) {
+                _ if response.error_code != ErrorCode::None.code() => Err(response.error_message.unwrap_or_default()),
+                checked => checked.map(|()| response),
+            },
         };
         self.note(answered.as_ref().err());
         let response = answered.map_err(|reason| self.unreachable(reason))?;
         self.peers.replaced.lock().remove(&self.key);
-        if let Some(members) = self.peers.members.get() {
-            members.on_answer(self.key, DirectoryId(response.directory_id));
-        }
+        members.on_answer(self.key, DirectoryId(response.directory_id));
         decode(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }

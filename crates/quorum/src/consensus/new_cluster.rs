@@ -17,7 +17,7 @@ use crate::consensus::replica::{Endpoints, ReplicaKey, StaticVoters};
 use crate::store::folder::{INITIAL_SNAPSHOT, METADATA_FOLDER};
 use crate::store::snapshot::{self, InitialVoters, SnapshotFile};
 
-const FILE: &str = "bootstrap.checkpoint";
+pub(crate) const FILE: &str = "bootstrap.checkpoint";
 /// The name of that file on a node that is only a broker, which Apache Kafka may replace. Kafka reads
 /// `bootstrap.checkpoint` at every start, and fails if it has a list of voters or a level that Kafka does not know.
 const BROKER_FILE: &str = "broker-bootstrap.checkpoint";

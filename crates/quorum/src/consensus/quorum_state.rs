@@ -18,6 +18,8 @@ use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::consensus::moved_voters::MovedVoters;
+use crate::consensus::peer_foundings::PeerFoundings;
 use crate::consensus::replica::{Endpoints, Member, ReplicaKey, StaticVoters};
 use crate::consensus::timeouts::Timeouts;
 use crate::consensus::types::{Membership, Types, Vote, has_recorded_directories};
@@ -35,6 +37,8 @@ pub(crate) struct Metrics {
     /// The directory ids that replicas have told whose keys have none.
     told_directories: Arc<Mutex<BTreeMap<i32, DirectoryId>>>,
     pub(crate) decisions: Arc<DecisionCounts>,
+    pub(crate) foundings: Arc<PeerFoundings>,
+    pub(crate) moved_voters: Arc<MovedVoters>,
 }
 
 /// Whether the metrics are those of a leader.
@@ -47,9 +51,13 @@ impl Metrics {
         latest: WatchReceiverOf<Types, RaftMetrics<Types>>,
         timeouts: Arc<Timeouts>,
         static_voters: StaticVoters,
+        moved_voters: MovedVoters,
         publications: Arc<Publications>,
+        knows_cluster: bool,
     ) -> Self {
         Self {
+            foundings: Arc::new(PeerFoundings::new(Arc::clone(&publications), knows_cluster)),
+            moved_voters: Arc::new(moved_voters),
             latest,
             timeouts,
             static_voters,
@@ -64,6 +72,12 @@ impl Metrics {
         if replica.directory == DirectoryId::UNASSIGNED {
             self.told_directories.lock().insert(replica.id, directory);
         }
+    }
+
+    /// Whether this replica must neither vote nor stand for election: it has no entry beyond the founding voters,
+    /// although its cluster exists.
+    pub(crate) fn is_held_back(&self) -> bool {
+        self.last_index() <= Some(0) && self.foundings.knows_cluster()
     }
 
     /// Whether the voters can change.
@@ -272,7 +286,42 @@ impl Metrics {
         self.endpoints_in(self.latest.borrow_watched().membership_config.membership(), replica)
     }
 
+    /// The endpoints of a replica without the changes of `dohle recover addresses`.
+    pub(crate) fn recorded_endpoints_of(&self, replica: ReplicaKey) -> Endpoints {
+        self.recorded_endpoints_in(self.latest.borrow_watched().membership_config.membership(), replica)
+    }
+
+    /// Whether the committed members have all addresses that `dohle recover addresses` has given.
+    pub(crate) fn has_recorded_moves(&self) -> bool {
+        let metrics = self.latest.borrow_watched();
+        let members = metrics.committed_membership_config.membership();
+        let is_recorded = |voter| self.endpoints_in(members, voter) == self.recorded_endpoints_in(members, voter);
+        metrics.current_leader.is_some()
+            && metrics.membership_config == metrics.committed_membership_config
+            && members.voter_ids().all(is_recorded)
+    }
+
+    /// An observer that `controller.quorum.voters` lists and that has the whole log, if this replica leads a static
+    /// quorum that was rebuilt. Such a quorum begins with one voter.
+    pub(crate) fn returned_voter(&self) -> Option<ReplicaKey> {
+        let is_listed = |key: &ReplicaKey| {
+            key.directory == DirectoryId::UNASSIGNED && self.static_voters.iter().any(|(id, _)| id == key.id)
+        };
+        let mut returned = self.observer_keys().into_iter().filter(is_listed);
+        let returned = returned.find(|key| self.progress_of(*key) >= self.last_index())?;
+        (self.is_rebuilt() && self.quorum_kind() != QuorumKind::Dynamic).then_some(returned)
+    }
+
+    /// Whether `dohle recover` has founded the quorum.
+    pub(crate) fn is_rebuilt(&self) -> bool {
+        self.publications.image().founding().is_some_and(|founding| founding.rebuild().is_some())
+    }
+
     fn endpoints_in(&self, membership: &Membership, replica: ReplicaKey) -> Endpoints {
+        self.moved_voters.apply(replica.id, self.recorded_endpoints_in(membership, replica))
+    }
+
+    fn recorded_endpoints_in(&self, membership: &Membership, replica: ReplicaKey) -> Endpoints {
         self.static_voters.endpoints_of(replica, membership.get_node(&replica), self.is_upgraded(membership))
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use dohle_config::ServerConfig;
 use dohle_model::DirectoryId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
@@ -15,8 +16,10 @@ use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::consensus::founding::QUESTION;
 use crate::consensus::lost_entries::LostEntries;
 use crate::consensus::peer_codec::{self, Kind, SnapshotPart};
+use crate::consensus::peer_foundings::HELD_BACK;
 use crate::consensus::replica::ReplicaKey;
 use crate::consensus::types::{Raft, SeededRuntime, Snapshot, Types, Vote};
 use crate::consensus::voter_changes::VoterChanges;
@@ -36,6 +39,9 @@ pub struct ReplicaService {
     pub(crate) raft: Raft,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) own_key: ReplicaKey,
+    pub(crate) config: Arc<ServerConfig>,
+    /// When the replica has started.
+    pub(crate) started: Instant,
     pub(crate) changes: VoterChanges,
     pub(crate) environment: Environment,
     /// The folder of the snapshots.
@@ -84,10 +90,18 @@ impl ReplicaService {
         self.way_back.as_deref()
     }
 
-    /// Answers a message. Messages of other clusters, and those for a replica that was on this node before its
-    /// directory was formatted again, are refused.
-    /// `peer` is the address of the sender.
+    /// Answers a message. Messages of other clusters or foundings, and those for a replica that was on this node
+    /// before its directory was formatted again, are refused. `peer` is the address of the sender.
     pub async fn answer(&self, message: ConsensusRequest, peer: IpAddr) -> ConsensusResponse {
+        let is_own_cluster = message.cluster_id == *self.cluster_id;
+        let response = match message.kind {
+            QUESTION => self.answer_founder(&message).await,
+            _ => self.answer_replica(message, peer).await,
+        };
+        ConsensusResponse { founding: self.changes.metrics.foundings.field().filter(|_| is_own_cluster), ..response }
+    }
+
+    async fn answer_replica(&self, message: ConsensusRequest, peer: IpAddr) -> ConsensusResponse {
         let refuse = |error: ErrorCode, reason: String| ConsensusResponse {
             error_code: error.code(),
             error_message: Some(reason),
@@ -95,6 +109,10 @@ impl ReplicaService {
         };
         if message.cluster_id != *self.cluster_id {
             let reason = format!("this controller belongs to cluster {}, not {}", self.cluster_id, message.cluster_id);
+            return refuse(ErrorCode::InconsistentClusterId, reason);
+        }
+        let metrics = &self.changes.metrics;
+        if let Err(reason) = metrics.foundings.check(self.own_key.id, message.sender_id, message.founding.as_deref()) {
             return refuse(ErrorCode::InconsistentClusterId, reason);
         }
         if message.kind == Kind::Observe.code() {
@@ -132,13 +150,14 @@ impl ReplicaService {
         };
         // The library draws random election timeouts when it handles a message.
         let seed = self.environment.randomness.below(u64::MAX);
-        match SeededRuntime::scope(seed, self.handle(kind, confirmed_end(&message), &message.body)).await {
+        match SeededRuntime::scope(seed, self.handle(kind, &message)).await {
             Ok(body) => ConsensusResponse { directory_id: directory.0, body, ..ConsensusResponse::default() },
             Err(error) => refuse(ErrorCode::UnknownServerError, error.to_string()),
         }
     }
 
-    async fn handle(&self, kind: Kind, confirmed: Option<Position>, body: &Bytes) -> io::Result<Bytes> {
+    async fn handle(&self, kind: Kind, message: &ConsensusRequest) -> io::Result<Bytes> {
+        let (confirmed, body, is_untold) = (confirmed_end(message), &message.body, message.founding.is_none());
         let (raft, timeouts) = (&self.raft, &self.changes.metrics.timeouts);
         let held = match &self.way_back {
             Some(way_back) => Some(way_back.accepted_entries().await),
@@ -171,6 +190,13 @@ impl ReplicaService {
             }
             Kind::Vote | Kind::PreVote => {
                 let request = peer_codec::decode_vote_request(body)?;
+                let metrics = &self.changes.metrics;
+                if request.last_log_id.is_some_and(|last| last.index > 0) && is_untold && self.way_back.is_none() {
+                    metrics.foundings.on_entries();
+                }
+                if metrics.is_held_back() {
+                    return Err(failed(&HELD_BACK));
+                }
                 let lost = self.lost_entries.end();
                 let response = if lost.is_some() && request.last_log_id < lost {
                     let vote = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|error| failed(&error))?;

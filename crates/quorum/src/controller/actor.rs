@@ -52,6 +52,8 @@ pub(crate) struct ControllerActor {
     pub(crate) changes: VoterChanges,
     /// The term in which this node is the active controller, or `None` if it is not.
     pub(crate) active_in: watch::Sender<Option<u64>>,
+    /// Whether this voter can return to Apache Kafka, whose controllers would keep no identity of the founding.
+    pub(crate) has_way_back: bool,
     /// The reference point for monotonic times.
     pub(crate) epoch: Instant,
 }
@@ -153,6 +155,9 @@ impl ControllerActor {
         }
         let mut controller = Controller::new(self.settings.clone(), self.publications.image(), self.epoch.elapsed());
         controller.activate();
+        if !self.has_way_back {
+            controller.identify_founding();
+        }
         let records = controller.take_records();
         if !records.is_empty() && self.commit(term, records).await.is_err() {
             return;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_config::ServerConfig;
 use dohle_controller::{Controller, Requester};
+use dohle_metadata::founding::FoundingState;
 use dohle_metadata::{Image, features};
 use dohle_model::{BrokerEpoch, BrokerId, ProducerId};
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
@@ -14,6 +15,7 @@ use dohle_protocol::messages::{AllocateProducerIdsRequest, DescribeQuorumRequest
 use dohle_protocol::{ApiKey, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use dohle_security::ClientIdentity;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -22,7 +24,7 @@ use crate::consensus::replica::Endpoints;
 use crate::consensus::voter_changes::{VoterChanges, VoterRequest};
 use crate::controller::operation::{ControllerRequest, Decide, Operation, ResponseTimeout};
 use crate::error::QuorumError;
-use crate::following::subscription::{MetadataProvenance, Publications};
+use crate::following::subscription::{MetadataProvenance, OwnFounding, Publications};
 use crate::kraft::observer::KafkaQuorumView;
 use crate::kraft::observer::messages::{self, Position, Reply};
 
@@ -31,6 +33,12 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The time until this process asks again while the active controller changes.
 const ELECTION_PAUSE: Duration = Duration::from_millis(5);
+
+/// A controller answers a broker's requests for metadata several times within this time, even without news.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The time until a postponed request is decided again.
+const POSTPONED_PAUSE: Duration = Duration::from_millis(50);
 
 /// The time until the high watermark is asked for again while Apache Kafka's leader changes.
 const KAFKA_ELECTION_PAUSE: Duration = Duration::from_millis(50);
@@ -158,6 +166,10 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// those of the last call.
     fn set_voters(&self, _addresses: Vec<(String, u16)>) {}
 
+    /// Tells the link, once, where it finds the founding of this node's metadata. It sends nothing to controllers of
+    /// another one.
+    fn set_founding(&self, _own: OwnFounding) {}
+
     /// Names the host and port of the leader that this node's replica is, or has just heard from. Repeated while that
     /// holds.
     fn set_leader(&self, _address: (String, u16)) {}
@@ -231,6 +243,8 @@ pub struct ControllerHandle {
     publications: Arc<Publications>,
     /// `None` in a process with a replica of the quorum.
     kafka: Option<KafkaSide>,
+    /// When the active controller has last answered a request for metadata, in a process without a replica.
+    last_followed: Arc<Mutex<Option<Instant>>>,
     request_timeout: Duration,
     heartbeat_timeout: Duration,
 }
@@ -267,9 +281,10 @@ impl ControllerHandle {
         link: Arc<dyn ControllerLink>,
         publications: Arc<Publications>,
         kafka: KafkaSide,
+        last_followed: Arc<Mutex<Option<Instant>>>,
         config: &ServerConfig,
     ) -> Self {
-        Self { kafka: Some(kafka), ..Self::new(ControllerLocation::Remote(link), publications, config) }
+        Self { kafka: Some(kafka), last_followed, ..Self::new(ControllerLocation::Remote(link), publications, config) }
     }
 
     fn new(location: ControllerLocation, publications: Arc<Publications>, config: &ServerConfig) -> Self {
@@ -277,6 +292,7 @@ impl ControllerHandle {
             location,
             publications,
             kafka: None,
+            last_followed: Arc::default(),
             request_timeout: milliseconds(config.request_timeout_ms),
             // A short interval leaves no time for a distance. Half a session leaves time to ask another controller.
             heartbeat_timeout: milliseconds(
@@ -292,6 +308,18 @@ impl ControllerHandle {
     #[must_use]
     pub fn image(&self) -> Arc<Image> {
         self.publications.image()
+    }
+
+    /// What this node has of a founding of the quorum.
+    #[must_use]
+    pub fn founding(&self) -> FoundingState {
+        self.publications.founding()
+    }
+
+    /// Whether this node is the active controller, or gets its metadata from it.
+    #[must_use]
+    pub fn has_controller(&self) -> bool {
+        self.has_live_leader() || self.last_followed.lock().is_some_and(|at| at.elapsed() < SILENCE_MAX)
     }
 
     /// The kind of the controllers whose metadata this process has followed last. Dohle's until one has answered.
@@ -664,11 +692,18 @@ async fn submit<Q: ControllerRequest>(
     decide: impl Decide<Q>,
     deadline: Instant,
 ) -> Result<Q::Response, QuorumError> {
-    let (reply, answer) = oneshot::channel();
-    let operation = Operation::new(request, requester, decide, deadline, reply);
     let asked = async {
-        mailbox.send(operation).await.map_err(|_| QuorumError::Stopped)?;
-        answer.await.map_err(|_| QuorumError::Stopped)?
+        loop {
+            let (reply, answer) = oneshot::channel();
+            let operation = Operation::new(request.clone(), requester.clone(), decide.clone(), deadline, reply);
+            mailbox.send(operation).await.map_err(|_| QuorumError::Stopped)?;
+            let response = answer.await.map_err(|_| QuorumError::Stopped)??;
+            // The response says what the request has waited for, which a timeout would not.
+            if !Q::is_postponed(&response) || Instant::now() + 2 * POSTPONED_PAUSE >= deadline {
+                return Ok(response);
+            }
+            sleep(POSTPONED_PAUSE).await;
+        }
     };
     timeout_at(deadline, asked).await.map_err(|_| QuorumError::TimedOut)?
 }

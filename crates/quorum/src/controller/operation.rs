@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dohle_controller::{Controller, Requester};
+use dohle_controller::{Controller, Requester, awaits_logs};
 use dohle_protocol::Request;
 use dohle_protocol::messages::{
     AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
@@ -14,8 +14,8 @@ use dohle_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
     CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
     DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
-    RenewDelegationTokenRequest, ReportLoadRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
-    UpdateFeaturesRequest,
+    RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -42,6 +42,12 @@ pub trait ControllerRequest: Request {
     /// How long the caller waits for the response.
     fn response_timeout(&self) -> ResponseTimeout {
         ResponseTimeout::RequestTimeout
+    }
+
+    /// Whether a response says that nothing could be decided yet. The request is then decided again while there is
+    /// time.
+    fn is_postponed(_response: &Self::Response) -> bool {
+        false
     }
 
     /// Handles the request as part of the controller's batch. `now` is a monotonic time.
@@ -109,7 +115,6 @@ decided_within_quota! {
 }
 
 decided_by_method! {
-    ElectLeadersRequest => elect_leaders, |request| request.timeout_ms;
     AlterPartitionReassignmentsRequest => alter_partition_reassignments, |request| request.timeout_ms;
     CreateAclsRequest => create_acls;
     DeleteAclsRequest => delete_acls;
@@ -173,6 +178,37 @@ impl ControllerRequest for AdmitStopRequest {
 impl ControllerRequest for ReportLoadRequest {
     fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
         controller.report_load(self, now)
+    }
+}
+
+impl ControllerRequest for ElectLeadersRequest {
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::Milliseconds(self.timeout_ms)
+    }
+
+    fn is_postponed(response: &Self::Response) -> bool {
+        awaits_logs(response)
+    }
+
+    fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
+        controller.elect_leaders(self, now)
+    }
+}
+
+impl ControllerRequest for ReportLogsRequest {
+    /// An election waits for the report, which another controller may need by now.
+    fn response_timeout(&self) -> ResponseTimeout {
+        ResponseTimeout::Heartbeat
+    }
+
+    fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
+        controller.report_logs(self, now)
+    }
+}
+
+impl ControllerRequest for RestoreTopicRequest {
+    fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
+        controller.restore_topic(self, requester, now)
     }
 }
 

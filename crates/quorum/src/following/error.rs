@@ -13,6 +13,8 @@ pub(super) enum FollowError {
     #[error("{0}. Start this broker again to continue with the controller's metadata")]
     MetadataLost(String),
     #[error(transparent)]
+    FormerFounding(io::Error),
+    #[error(transparent)]
     Replay(#[from] ResponseReplayError),
     #[error(transparent)]
     Observer(#[from] ObserverError),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_metadata::founding::Founding;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
@@ -69,12 +70,7 @@ impl MetadataFeed {
         if request.controller_id >= 0 {
             return self.for_controller(known).await;
         }
-        if self.publications.lacks(known) && self.is_up_to_date().await && self.publications.lacks(known) {
-            let message = format!(
-                "the controller lacks metadata that this broker has, up to offset {}: it was probably restored from an older \
-                 backup",
-                request.offset
-            );
+        if let Some(message) = self.other_history(known).await {
             tracing::error!(broker = request.broker_id, "a broker does not get metadata: {message}");
             return FollowMetadataResponse {
                 error_code: METADATA_LOST.code(),
@@ -100,6 +96,24 @@ impl MetadataFeed {
             return FollowMetadataResponse { controller_id, controller_epoch, ..Default::default() };
         }
         self.after(request.offset).await
+    }
+
+    /// The reason why a broker cannot continue from its metadata, if there is one.
+    async fn other_history(&self, known: MetadataProvenance) -> Option<String> {
+        let rebuild = self.publications.image().founding().and_then(Founding::rebuild);
+        if rebuild.is_some_and(|rebuild| (0..rebuild.offset).contains(&known.offset)) {
+            return Some(
+                "the metadata quorum was rebuilt, and this broker has the metadata of the former one".to_owned(),
+            );
+        }
+        let lacks = self.publications.lacks(known) && self.is_up_to_date().await && self.publications.lacks(known);
+        lacks.then(|| {
+            format!(
+                "the controller lacks metadata that this broker has, up to offset {}: it was probably restored from an older \
+                 backup",
+                known.offset
+            )
+        })
     }
 
     /// The response to another controller, which may well be ahead of this one.

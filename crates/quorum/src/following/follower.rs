@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
+use dohle_metadata::founding::Founding;
 use dohle_metadata::{Delta, Image, Replay};
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Reader};
-use dohle_seams::{Environment, RandomnessExt};
+use dohle_seams::{Environment, OffloadExt, RandomnessExt};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::consensus::codec;
 use crate::controller::handle::{
@@ -21,9 +23,10 @@ use crate::controller::handle::{
 };
 use crate::error::{QuorumFailure, failure};
 use crate::following::error::{FollowError, ResponseReplayError, StartDelay};
-use crate::following::subscription::{DeltaSubscription, MetadataProvenance, Publications};
+use crate::following::subscription::{DeltaSubscription, MetadataProvenance, OwnFounding, Publications};
 use crate::kraft::observer::messages::Address;
 use crate::kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};
+use crate::store::metadata_copy::BrokerFiles;
 
 /// How long the controller may hold a request while it has no new entries.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -44,6 +47,10 @@ const REPORTS_MAX: usize = 8;
 /// How long a leader of Kafka's may have an earlier epoch than the broker's metadata. One that was deposed resigns
 /// within seconds.
 const OUTDATED_MAX: Duration = Duration::from_secs(60);
+
+/// The least time between two copies of the metadata on disk, and how many bytes of a copy add a second to it.
+const COPY_PAUSE: Duration = Duration::from_secs(1);
+const COPY_BYTES_PER_SECOND: u64 = 200_000;
 
 /// The controller lacks metadata that the broker has.
 pub(crate) const METADATA_LOST: ErrorCode = ErrorCode::OffsetOutOfRange;
@@ -77,7 +84,18 @@ impl MetadataFollower {
         let (failed, failure) = watch::channel(None);
         let (kafka_quorum, quorum) = watch::channel(None);
         let start_max = Duration::from_millis(config.initial_broker_registration_timeout_ms.unsigned_abs().into());
+        let files = BrokerFiles {
+            disk: Arc::clone(&environment.disk),
+            directory: config.metadata_log_dir.clone(),
+            cluster_id: cluster_id.to_owned(),
+        };
+        let copying = keep_copy(files.clone(), environment.clone(), Arc::clone(&publications), quorum.clone());
+        let last_followed = Arc::default();
+        link.set_founding(OwnFounding(Arc::clone(&publications)));
         let following = FollowerTask {
+            files,
+            stored_founding: None,
+            last_followed: Arc::clone(&last_followed),
             link: Arc::clone(&link),
             environment: environment.clone(),
             cluster_id: cluster_id.to_owned(),
@@ -94,12 +112,15 @@ impl MetadataFollower {
             outdated: None,
         };
         let task = environment.control_runtime.spawn(async move {
-            let error = following.run().await;
+            let error = tokio::select! {
+                error = following.run() => error,
+                () = copying => return,
+            };
             tracing::error!(%error, "can no longer follow the metadata");
             failed.send_replace(Some(QuorumFailure(error.to_string())));
         });
         let kafka = KafkaSide { cluster_id: cluster_id.into(), quorum };
-        let controller = ControllerHandle::remote(link, Arc::clone(&publications), kafka, config);
+        let controller = ControllerHandle::remote(link, Arc::clone(&publications), kafka, last_followed, config);
         Self { publications, controller, failure, task }
     }
 
@@ -121,7 +142,37 @@ impl MetadataFollower {
     }
 }
 
+/// Keeps a copy of the metadata on disk, from which `dohle recover` can rebuild a quorum. Apache Kafka's controllers
+/// are not rebuilt that way. Runs as long as `publications` exist.
+async fn keep_copy(
+    files: BrokerFiles,
+    environment: Environment,
+    publications: Arc<Publications>,
+    kafka_quorum: watch::Receiver<Option<KafkaQuorumView>>,
+) {
+    let (mut committed, mut has_failed) = (publications.committed_offset(), false);
+    let offload = environment.offload.pool("metadata-copy", 1);
+    while committed.changed().await.is_ok() {
+        // Changes come in bursts, and during one the disk and the processor have better things to do.
+        sleep(COPY_PAUSE).await;
+        committed.mark_unchanged();
+        let ((image, point), files) = (publications.image_with_point(), files.clone());
+        if kafka_quorum.borrow().is_some() || image.is_empty() {
+            continue;
+        }
+        let written = offload.run(move || files.write_copy(&image, point)).await;
+        if let Some(error) = written.as_ref().err().filter(|_| !has_failed) {
+            tracing::warn!(%error, "cannot store a copy of the metadata, which only `dohle recover` would need");
+        }
+        has_failed = written.is_err();
+        sleep(Duration::from_secs(written.unwrap_or(0) / COPY_BYTES_PER_SECOND)).await;
+    }
+}
+
 struct FollowerTask {
+    files: BrokerFiles,
+    stored_founding: Option<Founding>,
+    last_followed: Arc<Mutex<Option<Instant>>>,
     link: Arc<dyn ControllerLink>,
     environment: Environment,
     cluster_id: String,
@@ -153,10 +204,16 @@ impl FollowerTask {
     /// As in Kafka, the broker must stop then. Epochs that go back would confuse everything that it runs. After a
     /// restart it follows the controller's metadata from the start.
     async fn run(mut self) -> FollowError {
+        let files = self.files.clone();
+        match self.environment.offload.run(move || files.read_founding()).await {
+            Ok(None) => {}
+            Ok(Some(former)) => self.stored_founding = Some(*self.publications.former_founding.get_or_init(|| former)),
+            Err(error) => return FollowError::FormerFounding(error),
+        }
         loop {
             let call = EitherCall { dohle: self.question(), kafka: self.observer.question(), turn: self.failures };
             let outcome = match self.link.send_either(call, Instant::now() + WAIT_MAX + ANSWER_MAX).await {
-                Ok(EitherResponse::Dohle(response)) => self.on_dohles_response(&response),
+                Ok(EitherResponse::Dohle(response)) => self.on_dohles_response(&response).await,
                 Ok(EitherResponse::Kafka { address, response }) => self.on_kafkas_response(&address, &response),
                 Err(error) => Ok(Outcome::NoController(error.to_string())),
             };
@@ -170,6 +227,8 @@ impl FollowerTask {
                     }
                     (self.failures, self.after_refusal, self.outdated) = (0, RETRY, None);
                     self.reported.clear();
+                    *self.last_followed.lock() = Some(Instant::now());
+                    self.store_founding_if_changed().await;
                     continue;
                 }
                 Ok(Outcome::Redirected) if self.failures < REDIRECTIONS_AT_ONCE => {
@@ -193,6 +252,32 @@ impl FollowerTask {
             // A start that fails should end with the controller's reason.
             sleep_until(if now < self.start_deadline { next.min(self.start_deadline) } else { next }).await;
         }
+    }
+
+    /// A broker with a full or failing disk goes on. It merely would not recognize another founding after a restart.
+    async fn store_founding_if_changed(&mut self) {
+        let image = self.publications.image();
+        if !image.is_empty()
+            && let Err(error) = self.store_founding(image.founding()).await
+        {
+            tracing::warn!(%error, "cannot store which founding of the metadata quorum this broker follows");
+            self.stored_founding = image.founding();
+        }
+    }
+
+    async fn store_founding(&mut self, founding: Option<Founding>) -> std::io::Result<()> {
+        if founding != self.stored_founding {
+            let files = self.files.clone();
+            let store = move || {
+                if founding.and_then(Founding::rebuild).is_some() {
+                    files.set_copy_aside()?;
+                }
+                files.write_founding(founding)
+            };
+            self.environment.offload.run(store).await?;
+            self.stored_founding = founding;
+        }
+        Ok(())
     }
 
     fn has_metadata(&self) -> bool {
@@ -231,7 +316,7 @@ impl FollowerTask {
         ControllerCall::new(request, None)
     }
 
-    fn on_dohles_response(&mut self, response: &ControllerResponse) -> Result<Outcome, FollowError> {
+    async fn on_dohles_response(&mut self, response: &ControllerResponse) -> Result<Outcome, FollowError> {
         let answer = match FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version) {
             Ok(answer) => answer,
             Err(error) => return Ok(Outcome::Refused(format!("malformed response from the controller: {error}"))),
@@ -240,6 +325,10 @@ impl FollowerTask {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
             Some(METADATA_LOST) => {
+                let files = self.files.clone();
+                if let Err(error) = self.environment.offload.run(move || files.set_copy_aside()).await {
+                    tracing::warn!(%error, "cannot keep the copy of the metadata that the controller lacks");
+                }
                 return Err(FollowError::MetadataLost(reason.to_owned()));
             }
             Some(ErrorCode::InconsistentClusterId) => {
@@ -248,9 +337,19 @@ impl FollowerTask {
             }
             error => return Ok(Outcome::NoController(format!("{error:?}: {reason}"))),
         }
-        self.kafka_quorum.send_replace(None);
         let before = self.publications.image();
-        let after = replay_response(Arc::clone(&before), &answer, |delta| {
+        // The lost voters may return, and not even a power failure may let this broker obey them again. The history
+        // of a rebuilt quorum begins with a snapshot.
+        let snapshot = replay_snapshot(Arc::clone(&before), &answer)?;
+        if let Some(rebuilt) = snapshot.as_ref().and_then(|it| it.to.founding()).filter(|it| it.rebuild().is_some())
+            && let Err(error) = self.store_founding(Some(rebuilt)).await
+        {
+            return Ok(Outcome::Refused(format!(
+                "cannot store that this broker has joined the rebuilt quorum: {error}"
+            )));
+        }
+        self.kafka_quorum.send_replace(None);
+        let after = replay_entries(Arc::clone(&before), snapshot, &answer, |delta| {
             // The response describes only its last entry.
             let offset = delta.to.metadata_offset();
             let (epoch, decided_at_ms) =
@@ -329,16 +428,29 @@ enum Outcome {
 /// # Errors
 /// The reason why this release cannot replay a part of it.
 pub fn replay_response(
+    image: Arc<Image>,
+    answer: &FollowMetadataResponse,
+    changed: impl FnMut(Delta),
+) -> Result<Arc<Image>, ResponseReplayError> {
+    replay_entries(Arc::clone(&image), replay_snapshot(image, answer)?, answer, changed)
+}
+
+/// The change that the snapshot in a response makes, if there is one.
+fn replay_snapshot(image: Arc<Image>, answer: &FollowMetadataResponse) -> Result<Option<Delta>, ResponseReplayError> {
+    let Some(snapshot) = &answer.snapshot else { return Ok(None) };
+    let (records, offset) = (codec::decode_records(snapshot)?, answer.snapshot_offset);
+    let newer =
+        Image::from_records(offset, &records).map_err(|error| ResponseReplayError::Snapshot { offset, error })?;
+    Ok(Some(Delta::to_snapshot(image, Arc::new(newer))))
+}
+
+fn replay_entries(
     mut image: Arc<Image>,
+    snapshot: Option<Delta>,
     answer: &FollowMetadataResponse,
     mut changed: impl FnMut(Delta),
 ) -> Result<Arc<Image>, ResponseReplayError> {
-    if let Some(snapshot) = &answer.snapshot {
-        let records = codec::decode_records(snapshot)?;
-        let offset = answer.snapshot_offset;
-        let newer =
-            Image::from_records(offset, &records).map_err(|error| ResponseReplayError::Snapshot { offset, error })?;
-        let delta = Delta::to_snapshot(image, Arc::new(newer));
+    if let Some(delta) = snapshot {
         image = Arc::clone(&delta.to);
         changed(delta);
     }

@@ -1,9 +1,10 @@
 //! Delivers committed changes to subscribers in this process, and keeps recent ones for followers in other processes.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
+use dohle_metadata::founding::{Founding, FoundingState};
 use dohle_metadata::{Delta, Image};
 use dohle_protocol::records::metadata::MetadataRecord;
 use parking_lot::Mutex;
@@ -120,6 +121,20 @@ pub(crate) struct Publications {
     history: Mutex<History>,
     committed_offset: watch::Sender<i64>,
     pub(crate) observers: BrokerProgress,
+    /// The founding that a broker has followed before its start.
+    pub(crate) former_founding: OnceLock<Founding>,
+}
+
+/// Tells what a node has of a founding at the moment.
+#[derive(Clone, Debug)]
+pub struct OwnFounding(pub(crate) Arc<Publications>);
+
+impl OwnFounding {
+    /// The current state.
+    #[must_use]
+    pub fn get(&self) -> FoundingState {
+        self.0.founding()
+    }
 }
 
 impl Default for Publications {
@@ -136,6 +151,7 @@ impl Default for Publications {
             }),
             committed_offset,
             observers: BrokerProgress::default(),
+            former_founding: OnceLock::new(),
         }
     }
 }
@@ -143,6 +159,13 @@ impl Default for Publications {
 impl Publications {
     pub(crate) fn image(&self) -> Arc<Image> {
         self.image.load_full()
+    }
+
+    pub(crate) fn founding(&self) -> FoundingState {
+        match (self.image.load().founding_state(), self.former_founding.get()) {
+            (FoundingState::Empty, Some(former)) => FoundingState::Named(*former),
+            (state, _) => state,
+        }
     }
 
     /// The image, and the point at which it ends.

@@ -25,6 +25,12 @@ pub(crate) const ADOPTION_FOLDER: &str = "adoption";
 /// Where a release prepares the files of Apache Kafka.
 pub(crate) const RELEASE_FOLDER: &str = "release";
 
+/// The commands of `dohle recover` that replace the metadata. While one is under way, a folder has its name.
+pub(crate) const REBUILD: &str = "rebuild";
+pub(crate) const JOIN: &str = "join";
+/// With a number, the name of a folder in which such a command has kept the former metadata.
+pub(crate) const BEFORE_RECOVERY: &str = "before-recovery-";
+
 /// Replaces Apache Kafka's vote while the folder belongs to this broker. An Apache Kafka reads its vote before it
 /// changes anything, and reports this text. Without it, it would continue from the last snapshot, and delete newer
 /// topics.
@@ -54,10 +60,13 @@ pub(crate) enum Owner {
 pub(crate) fn owner(disk: &dyn Disk, metadata_directory: &Path) -> Result<Owner, QuorumError> {
     let folder = metadata_directory.join(METADATA_FOLDER);
     let has_files = |path: &Path| list(disk, path).map(|files| !files.is_empty()).map_err(QuorumError::storage(path));
+    let files = list(disk, &folder).map_err(QuorumError::storage(&folder))?;
+    if let Some(command) = [REBUILD, JOIN].into_iter().find(|name| files.iter().any(|file| file.name == *name)) {
+        return Err(QuorumError::RecoveryInterrupted { path: folder, command });
+    }
     if has_files(&folder.join(STORE_FOLDER))? {
         return Ok(Owner::Dohle);
     }
-    let files = list(disk, &folder).map_err(QuorumError::storage(&folder))?;
     let vote = folder.join(KAFKAS_VOTE);
     if files.iter().any(|file| file.name == KAFKAS_VOTE)
         && disk.read_to_end(&vote).map_err(QuorumError::storage(&vote))?.starts_with(OWNED_PREFIX)
@@ -111,6 +120,17 @@ pub(crate) fn list(disk: &dyn Disk, folder: &Path) -> io::Result<Vec<DirectoryEn
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         other => other,
     }
+}
+
+/// Removes a folder if it exists. It may be back after a power failure.
+pub(crate) fn remove_folder(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if disk.facts(path)?.is_some() { disk.remove_directory_all(path) } else { Ok(()) }
+}
+
+/// The highest number of the entries in a folder that `dohle recover` has kept. 0 if there are none.
+pub(crate) fn last_recovery(disk: &dyn Disk, folder: &Path) -> io::Result<u32> {
+    let number = |entry: &DirectoryEntry| entry.name.rsplit_once(BEFORE_RECOVERY)?.1.parse().ok();
+    Ok(list(disk, folder)?.iter().filter_map(number).max().unwrap_or(0))
 }
 
 #[cfg(test)]

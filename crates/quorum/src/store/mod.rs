@@ -5,6 +5,8 @@ pub mod conformance;
 pub(crate) mod file_store;
 pub(crate) mod folder;
 pub(crate) mod log_store;
+pub(crate) mod metadata_copy;
+pub(crate) mod own_log;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_space;
 pub(crate) mod snapshot_store;
@@ -16,6 +18,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::mpsc::channel;
 
 use bytes::Bytes;
 
@@ -101,3 +104,13 @@ pub trait MetadataLogStore: Send + Sync + Debug + 'static {
 
 /// Opens the store in a folder, which must exist. Blocks.
 pub type OpenStore = Box<dyn FnOnce(&std::path::Path) -> io::Result<Arc<dyn MetadataLogStore>> + Send>;
+
+/// Writes the first change of a new store durably, and closes the store. Blocks.
+pub(crate) fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
+    let (sender, durable) = channel();
+    let written = store.write(change);
+    // Closing the store calls back at the latest.
+    store.sync(Box::new(move |result| drop(sender.send(result))));
+    store.close();
+    written.and(durable.recv().unwrap_or_else(|_| Err(io::Error::other("the store was closed too early"))))
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_metadata::config_resource_type::GROUP;
+use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, features};
 use dohle_model::Uuid;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
@@ -190,7 +191,14 @@ fn lasting(image: &Image) -> Vec<MetadataRecord> {
                 | MetadataRecord::ProducerIds(_)
         )
     };
-    image.to_records().into_iter().filter(is_lasting).collect()
+    without_founding(image).to_records().into_iter().filter(is_lasting).collect()
+}
+
+/// An adopted quorum gets an identity, and Apache Kafka does not get it back.
+fn without_founding(image: &Image) -> Image {
+    let founding = image.founding().map(Founding::to_record);
+    let records: Vec<_> = image.to_records().into_iter().filter(|record| Some(record) != founding.as_ref()).collect();
+    Image::from_records(image.metadata_offset(), &records).unwrap()
 }
 
 #[test]
@@ -450,7 +458,7 @@ fn release_can_be_interrupted_at_every_step() {
                 let quorum = machine.start().await;
                 super::join(&quorum.controller(), 2).await;
                 assert_eq!(create_topic(&quorum.controller(), "new").await.unwrap(), ErrorCode::None);
-                let expected = quorum.controller().image();
+                let expected = without_founding(&quorum.controller().image());
                 quorum.shutdown().await;
 
                 machine.disk.fail_after(Some(changes));

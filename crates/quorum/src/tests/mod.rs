@@ -214,6 +214,7 @@ impl Machine {
             cluster_id: CLUSTER_ID.to_owned(),
             directory_id: self.directory,
             metadata_directory: "/data".into(),
+            has_partitions: false,
             open_store: Box::new(open_store),
             replicas: Arc::new(line()),
             controllers,

@@ -78,7 +78,8 @@ impl ReplicaManager {
         match image.leader.filter(|_| !is_tiered) {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
-                partition.follow(FollowedLeader { leader, leader_epoch: image.leader_epoch, retains_deletes });
+                let (leader_epoch, was_in_sync) = (image.leader_epoch, image.isr.contains(&self.node_id()));
+                partition.follow(FollowedLeader { leader, leader_epoch, retains_deletes, was_in_sync });
                 self.replicate(partition, Some(leader));
             }
             Some(_) => {
@@ -175,6 +176,7 @@ impl ReplicaManager {
         let is_starting = self.hosting().state.lock().phase == Phase::Starting;
         let lanes = if is_starting { self.recovery_threads_per_directory() } else { CREATION_LANES };
         let patience = (!is_starting).then_some(ANSWER_MAX);
+        self.restore_strays(&placements).await;
         let mut by_directory: BTreeMap<u16, Vec<Placement>> = BTreeMap::new();
         let mut homeless = Vec::new();
         for (placement, directory) in self.choose_directories(placements, patience).await {

@@ -33,6 +33,7 @@ pub(super) fn follow(partition: &Partition, leader_epoch: i32) {
         leader: BrokerId(2),
         leader_epoch: LeaderEpoch(leader_epoch),
         retains_deletes: true,
+        was_in_sync: true,
     });
 }
 

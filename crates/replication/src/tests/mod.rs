@@ -12,6 +12,7 @@ mod producer_budget;
 mod record_deletion;
 mod resync;
 mod storage;
+mod truncated_records;
 
 use std::path::Path;
 use std::sync::Arc;

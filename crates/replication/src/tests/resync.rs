@@ -114,7 +114,12 @@ impl Pair {
         let leader_epoch = LeaderEpoch(leader.leader_epoch().unwrap().0 + 1);
         lead(leader, &[1, 2], &[1], leader_epoch.0);
         let retains_deletes = program == Program::Dohle;
-        follower.partition.follow(FollowedLeader { leader: BrokerId(2), leader_epoch, retains_deletes });
+        follower.partition.follow(FollowedLeader {
+            leader: BrokerId(2),
+            leader_epoch,
+            retains_deletes,
+            was_in_sync: false,
+        });
         let (fetchers, requests) = fetchers(&follower);
         fetchers.assign(&follower.partition, Some(BrokerId(2)));
         Self {

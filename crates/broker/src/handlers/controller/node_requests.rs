@@ -6,8 +6,8 @@ use dohle_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
     ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
-    FollowMetadataRequest, FollowMetadataResponse, ReportLoadRequest, ReportLoadResponse, UpdateRaftVoterRequest,
-    UpdateRaftVoterResponse,
+    FollowMetadataRequest, FollowMetadataResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest,
+    ReportLogsResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_security::Operation;
 
@@ -40,6 +40,7 @@ between_nodes! {
     ControllerRegistrationRequest -> ControllerRegistrationResponse;
     FollowMetadataRequest -> FollowMetadataResponse;
     ReportLoadRequest -> ReportLoadResponse;
+    ReportLogsRequest -> ReportLogsResponse;
     UpdateRaftVoterRequest -> UpdateRaftVoterResponse;
 }
 
@@ -67,6 +68,12 @@ impl Forwarded for AdmitStopRequest {
 impl Forwarded for ReportLoadRequest {
     fn error_response(&self) -> ErrorResponse<ReportLoadResponse> {
         Box::new(|error| ReportLoadResponse { error_code: error_fields(error).0 })
+    }
+}
+
+impl Forwarded for ReportLogsRequest {
+    fn error_response(&self) -> ErrorResponse<ReportLogsResponse> {
+        Box::new(|error| ReportLogsResponse { error_code: error_fields(error).0 })
     }
 }
 

@@ -9,7 +9,6 @@ use dohle_quorum::{ReplicaService, VoterRequest};
 
 use crate::authorization::api::Api;
 use crate::metadata::controller_change;
-use crate::metadata::founding::has_partitions;
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
 
 pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
@@ -45,14 +44,6 @@ pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, 
         return Ok(context.answer_as_controller(ConsensusResponse::default()));
     }
     let replica = context.state.replica.clone();
-    if ReplicaService::is_from_founder(&request) {
-        let state = std::sync::Arc::clone(context.state);
-        let answering = async move {
-            let has_partitions = has_partitions(&state.environment, &state.config).await;
-            (replica.answer_founder(&request, &state.config, has_partitions).await, NO_REDIRECTION)
-        };
-        return Ok(context.answer(Box::pin(answering)).await);
-    }
     let peer = context.connection.peer_address().ip();
     Ok(context.answer(Box::pin(async move { (replica.answer(request, peer).await, NO_REDIRECTION) })).await)
 }

@@ -8,10 +8,10 @@ use dohle_seams::Disk;
 
 use super::adopted_voter::AdoptedVoter;
 use super::error::{AdoptionError, ReleaseError};
-use super::own_log::{Opener, OwnLog};
 use super::remove_folder;
 use crate::error::QuorumError;
 use crate::store::folder::{KEPT_FOLDER, METADATA_FOLDER, Owner, owner};
+use crate::store::own_log::{Opener, OwnLog};
 
 /// A planned end of the way back. Nothing has been changed yet.
 #[derive(Debug)]

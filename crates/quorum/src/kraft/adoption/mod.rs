@@ -17,7 +17,6 @@ mod adopted_voter;
 mod error;
 mod finalization;
 mod kafkas_log;
-mod own_log;
 mod quorum_state;
 mod release;
 mod voter;
@@ -28,7 +27,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::channel;
 
 use bytes::Bytes;
 use dohle_config::ServerConfig;
@@ -42,7 +40,6 @@ pub use self::finalization::Finalization;
 use self::kafkas_log::KafkaMetadata;
 #[cfg(test)]
 pub(crate) use self::kafkas_log::read as read_kafkas;
-use self::own_log::{Opener, OwnLog};
 use self::quorum_state::KafkaVote;
 pub use self::release::{Release, ReleaseTarget, ReleasedLog, ReleasedMetadata};
 pub(crate) use self::voter::voter_key;
@@ -53,12 +50,14 @@ use crate::consensus::replica::{Member, ReplicaKey};
 use crate::consensus::types::{LogId, Membership, StoredMembership, Vote};
 use crate::error::QuorumError;
 use crate::store::folder::{
-    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list, owner,
+    ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, list,
+    owner, remove_folder,
 };
 use crate::store::log_store::position;
+use crate::store::own_log::{Opener, OwnLog};
 use crate::store::snapshot::{self, SnapshotContents};
 use crate::store::synced_end;
-use crate::store::{Change, MetadataLogStore, StoredValue};
+use crate::store::{Change, MetadataLogStore, StoredValue, write_store};
 
 /// The property of topics whose older segments are moved to remote storage.
 const REMOTE_STORAGE: &str = "remote.storage.enable";
@@ -312,20 +311,6 @@ fn check_no_topic_is_tiered(image: &Image) -> Result<(), AdoptionError> {
     let is_tiered = |topic: &&Arc<TopicImage>| dohle_metadata::joining::is_tiered(image, &topic.name);
     let Some(topic) = image.topics().find(is_tiered) else { return Ok(()) };
     Err(AdoptionError::Unserved { found: format!("tiered storage ({REMOTE_STORAGE} of {})", topic.name) })
-}
-
-fn write_store(store: &dyn MetadataLogStore, change: Change) -> io::Result<()> {
-    let (sender, durable) = channel();
-    let written = store.write(change);
-    // Closing the store calls back at the latest.
-    store.sync(Box::new(move |result| drop(sender.send(result))));
-    store.close();
-    written.and(durable.recv().unwrap_or_else(|_| Err(io::Error::other("the store was closed too early"))))
-}
-
-/// Removes a folder if it exists. It may be back after a power failure, which does no harm.
-fn remove_folder(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    if disk.facts(path)?.is_some() { disk.remove_directory_all(path) } else { Ok(()) }
 }
 
 /// The names of the files in a folder, without `quorum-state`, which decides who owns them.

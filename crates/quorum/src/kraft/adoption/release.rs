@@ -20,6 +20,7 @@ use dohle_controller::scope_of;
 use dohle_metadata::features::{
     DOHLE_VERSION, KAFKA_4_3_LEVEL, KRAFT_VERSION, METADATA_VERSION, SHARE_VERSION, STREAMS_VERSION,
 };
+use dohle_metadata::founding::FOUNDING_RESOURCE;
 use dohle_metadata::{ConfigResource, Image, features};
 use dohle_model::BrokerId;
 use dohle_protocol::records::control::VotersRecord;
@@ -30,7 +31,6 @@ use dohle_seams::Disk;
 use super::adopted_voter::AdoptedVoter;
 use super::error::{AdoptionError, ReleaseError};
 use super::kafkas_log::{self, KafkaMetadata};
-use super::own_log::{Opener, OwnLog, Prefix};
 use super::{copy_files, files, networks, quorum_state, remove_folder, replace_files, voter_release};
 use crate::consensus::new_cluster::NewCluster;
 use crate::consensus::replica::{Endpoints, ReplicaKey};
@@ -40,6 +40,7 @@ use crate::kraft::translation::KafkaQuorum;
 use crate::store::folder::{
     ADOPTION_FOLDER, KAFKAS_VOTE, KEPT_FOLDER, METADATA_FOLDER, OWNED, Owner, RELEASE_FOLDER, STORE_FOLDER, owner,
 };
+use crate::store::own_log::{Opener, OwnLog, Prefix};
 use crate::store::snapshot;
 
 /// The Apache Kafka that continues with the metadata.
@@ -365,6 +366,12 @@ pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
         // Apache Kafka has the level of `kraft.version` in a control record.
         MetadataRecord::FeatureLevel(record) => {
             !is_changed(&record.name) && ![KRAFT_VERSION, DOHLE_VERSION].contains(&&*record.name)
+        }
+        // A quorum that returns from Apache Kafka gets a new identity.
+        MetadataRecord::Config(it)
+            if (it.resource_type, it.resource_name.clone()) == FOUNDING_RESOURCE.type_and_name() =>
+        {
+            false
         }
         MetadataRecord::Config(it) => !removed.contains(&((it.resource_type, it.resource_name.clone()), &it.name)),
         // Only a single node is released with this record. It moves no replicas, and the rest ends with its process.

@@ -16,7 +16,6 @@ use dohle_seams::Disk;
 
 use super::adopted_voter::AdoptedVoter;
 use super::error::{AdoptionError, ReleaseError};
-use super::own_log::{Opener, OwnLog, Prefix};
 use super::release::{Checkpoint, ReleaseSource, ReleasedLog, ReleasedMetadata, records};
 use super::voter::voter_key;
 use super::{kafkas_log, quorum_state};
@@ -25,6 +24,7 @@ use crate::consensus::types::{LogId, StoredMembership, log_id};
 use crate::error::QuorumError;
 use crate::kraft::translation::KafkaQuorum;
 use crate::store::folder::{KAFKAS_VOTE, KEPT_FOLDER};
+use crate::store::own_log::{Opener, OwnLog, Prefix};
 use crate::store::{snapshot, synced_end};
 
 /// Reads and checks the metadata of a voter in `folder`. Blocks.

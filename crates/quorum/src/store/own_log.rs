@@ -15,31 +15,42 @@ use crate::store::{MetadataLogStore, StoredValue};
 
 /// How many bytes of entries are read at a time.
 const READ_BYTES: usize = 1024 * 1024;
+const END_MISSING: &str = "the end of the metadata log is missing";
 
 /// Opens the store in a folder.
-pub(super) type Opener<'a> = &'a dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>;
+pub(crate) type Opener<'a> = &'a dyn Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>>;
 
 /// The metadata up to and including one entry.
 #[derive(Clone, Debug)]
-pub(super) struct Prefix {
-    pub(super) last: LogId,
-    pub(super) contents: SnapshotContents,
+pub(crate) struct Prefix {
+    pub(crate) last: LogId,
+    pub(crate) contents: SnapshotContents,
 }
 
 /// What a stopped replica has.
 #[derive(Debug)]
-pub(super) struct OwnLog {
+pub(crate) struct OwnLog {
     /// The whole log.
-    pub(super) end: Prefix,
+    pub(crate) end: Prefix,
     /// What is known to be committed of it.
-    pub(super) committed: Option<Prefix>,
+    pub(crate) committed: Option<Prefix>,
     /// The last term that the replica knows.
-    pub(super) term: u64,
+    pub(crate) term: u64,
 }
 
 impl OwnLog {
     /// Opens the store as a start does, but changes no metadata. Blocks.
-    pub(super) fn read(disk: &Arc<dyn Disk>, folder: &Path, open_store: Opener<'_>) -> Result<Self, QuorumError> {
+    pub(crate) fn read(disk: &Arc<dyn Disk>, folder: &Path, open_store: Opener<'_>) -> Result<Self, QuorumError> {
+        let missing = || QuorumError::storage(folder)(io::Error::new(io::ErrorKind::InvalidData, END_MISSING));
+        Self::read_if_any(disk, folder, open_store)?.ok_or_else(missing)
+    }
+
+    /// Like [`read`](Self::read), but returns `None` for a replica that has never had an entry.
+    pub(crate) fn read_if_any(
+        disk: &Arc<dyn Disk>,
+        folder: &Path,
+        open_store: Opener<'_>,
+    ) -> Result<Option<Self>, QuorumError> {
         let store_folder = folder.join(STORE_FOLDER);
         let store = open_store(&store_folder).map_err(QuorumError::storage(&store_folder))?;
         let read = Self::replay(disk, folder, &*store);
@@ -47,7 +58,7 @@ impl OwnLog {
         read.map_err(QuorumError::storage(folder))
     }
 
-    fn replay(disk: &Arc<dyn Disk>, folder: &Path, store: &dyn MetadataLogStore) -> io::Result<Self> {
+    fn replay(disk: &Arc<dyn Disk>, folder: &Path, store: &dyn MetadataLogStore) -> io::Result<Option<Self>> {
         let position = |value| store.value(value)?.map(|bytes| codec::decode_log_id(&bytes)).transpose();
         let (purged, committed_end) = (position(StoredValue::Purged)?, position(StoredValue::Committed)?);
         let mut contents =
@@ -82,10 +93,13 @@ impl OwnLog {
                 }
             }
         }
+        if last.is_none() && purged.is_none() {
+            return Ok(None);
+        }
         let last = last.filter(|last| purged.is_none_or(|purged| purged.index <= last.index));
-        let last = last.ok_or_else(|| damaged("the end of the metadata log is missing"))?;
+        let last = last.ok_or_else(|| damaged(END_MISSING))?;
         let vote = store.value(StoredValue::Vote)?.map(|bytes| codec::decode_vote(&bytes)).transpose()?;
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term);
-        Ok(Self { end: Prefix { last, contents }, committed, term })
+        Ok(Some(Self { end: Prefix { last, contents }, committed, term }))
     }
 }

@@ -1,0 +1,72 @@
+//! Logs that were set aside because the metadata does not place them here: `TOPIC-P.<unique>-stray`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dohle_model::{LeaderEpoch, TopicPartition};
+use dohle_seams::Disk;
+
+use crate::folder::base_offset_of;
+use crate::leader_epochs::LeaderEpochs;
+use crate::log_directory::LogDirectory;
+use crate::partition_metadata::{self, PartitionMetadata};
+
+/// The suffix of folders that neither Apache Kafka nor an earlier release uses or deletes.
+pub(crate) const STRAY: &str = "stray";
+
+/// A log that was set aside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrayPartition {
+    /// The partition that it was. A long topic name may have been cut.
+    pub partition: TopicPartition,
+    /// Its folder.
+    pub path: PathBuf,
+    /// The content of `partition.metadata`.
+    pub metadata: PartitionMetadata,
+    /// The last epoch in `leader-epoch-checkpoint`, if that can be read and has any.
+    pub latest_epoch: Option<LeaderEpoch>,
+    /// The size of its segments.
+    pub size_bytes: u64,
+}
+
+/// Returns the size of the segments in a folder.
+pub(crate) fn segment_bytes_in(disk: &dyn Disk, folder: &Path) -> io::Result<u64> {
+    let mut size_bytes = 0;
+    for entry in disk.list(folder)?.iter().filter(|entry| base_offset_of(&entry.name, "log").is_some()) {
+        size_bytes += disk.facts(&folder.join(&entry.name))?.map_or(0, |facts| facts.size_bytes);
+    }
+    Ok(size_bytes)
+}
+
+impl LogDirectory {
+    /// Lists the logs that were set aside and name their topic. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn stray_partitions(&self) -> io::Result<Vec<StrayPartition>> {
+        let mut strays = Vec::new();
+        for folder in self.folders_with_suffix(STRAY)? {
+            let Ok(Some(metadata)) = partition_metadata::read(&*self.disk, &folder.path) else { continue };
+            let epochs = LeaderEpochs::open(Arc::clone(&self.disk), &folder.path);
+            strays.push(StrayPartition {
+                size_bytes: segment_bytes_in(&*self.disk, &folder.path)?,
+                latest_epoch: epochs.ok().and_then(|epochs| epochs.latest()),
+                partition: folder.partition,
+                path: folder.path,
+                metadata,
+            });
+        }
+        Ok(strays)
+    }
+
+    /// Durably makes a stray log that of `partition`, whose folder gets `metadata`. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error. The stray folder may have the new `metadata` then.
+    pub fn restore(&self, stray: &Path, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
+        partition_metadata::write(&*self.disk, stray, metadata)?;
+        self.adopt(stray, partition)?;
+        self.sync_names()
+    }
+}

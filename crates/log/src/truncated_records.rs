@@ -1,0 +1,155 @@
+//! Keeps the records that a follower truncates because its leader lacks them. After an unclean election, they may be
+//! the last copy.
+//!
+//! Each truncation gets a folder with plain segments beside the partition's. Apache Kafka and earlier releases accept
+//! only their own suffixes there, so it is named like that of a stray partition. Its unique part tells it apart:
+//! [`MARK`], twelve hexadecimal digits with the time in milliseconds since 1970, and twelve random ones.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use dohle_model::{Offset, TopicPartition};
+use dohle_seams::{Disk, Fault, OpenMode};
+
+use crate::folder::Folder;
+use crate::kept_aside::copy_region;
+use crate::log_directory::LogDirectory;
+use crate::partition_metadata;
+use crate::segment::Segment;
+use crate::strays::{STRAY, segment_bytes_in};
+use crate::waiting::Waiting;
+
+const MARK: &str = "00000000";
+const DIGITS: usize = 12;
+const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
+
+/// The folder with the records of one truncation.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TruncatedFolder {
+    /// When the log was truncated, in milliseconds since 1970.
+    pub truncated_at_ms: i64,
+    /// Its path.
+    pub path: PathBuf,
+    /// The size of its segments.
+    pub size_bytes: u64,
+}
+
+/// Takes the records of one truncation.
+#[derive(Debug)]
+pub struct TruncationKeeper {
+    disk: Arc<dyn Disk>,
+    /// The most that may be copied. Whole segments are moved, and need no room.
+    room_bytes: u64,
+    kept: KeptTruncation,
+}
+
+/// What has become of the records of a truncation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptTruncation {
+    /// The folder, which exists only if something was kept.
+    pub path: PathBuf,
+    /// The size of the records in it.
+    pub kept_bytes: u64,
+    /// The size of those for which the disk had no room.
+    pub discarded_bytes: u64,
+}
+
+impl LogDirectory {
+    /// Prepares to keep the records of a truncation. At most `room_bytes` are copied. Changes nothing yet.
+    #[must_use]
+    pub fn truncation_keeper(
+        &self,
+        of: &TopicPartition,
+        now_ms: i64,
+        random: u64,
+        room_bytes: u64,
+    ) -> TruncationKeeper {
+        let (time, random) = (now_ms.unsigned_abs() & DIGITS_MASK, random & DIGITS_MASK);
+        let path = self.suffixed_path(of, &format!("{MARK}{time:0DIGITS$x}{random:0DIGITS$x}"), STRAY);
+        let kept = KeptTruncation { path, kept_bytes: 0, discarded_bytes: 0 };
+        TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes, kept }
+    }
+
+    /// Lists the folders with truncated records, beginning with the oldest. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn truncated_folders(&self) -> io::Result<Vec<TruncatedFolder>> {
+        let mut found = Vec::new();
+        for folder in self.folders_with_suffix(STRAY)? {
+            let time = folder.unique.strip_prefix(MARK).and_then(|rest| i64::from_str_radix(&rest[..DIGITS], 16).ok());
+            // The random name of a whole partition may begin with the mark, too.
+            if let Some(truncated_at_ms) = time
+                && self.disk.facts(&folder.path.join(partition_metadata::FILE_NAME))?.is_none()
+            {
+                let size_bytes = segment_bytes_in(&*self.disk, &folder.path)?;
+                found.push(TruncatedFolder { truncated_at_ms, path: folder.path, size_bytes });
+            }
+        }
+        found.sort();
+        Ok(found)
+    }
+}
+
+impl TruncationKeeper {
+    /// What has been kept so far.
+    #[must_use]
+    pub fn kept(&self) -> &KeptTruncation {
+        &self.kept
+    }
+
+    /// Durably keeps the batches of `active` from `end` on, and takes the files of the `later` segments out of
+    /// `folder`. What the disk has no room for stays where it is.
+    pub(crate) fn keep(
+        &mut self,
+        folder: &Folder,
+        active: &Segment,
+        end: Offset,
+        later: &[Arc<Segment>],
+    ) -> io::Result<()> {
+        let first = active.find(end, Waiting::ForDisk)?;
+        let tail_bytes = first.map_or(0, |batch| active.size_bytes() - batch.position);
+        let total_bytes = tail_bytes + later.iter().map(|segment| segment.size_bytes()).sum::<u64>();
+        self.kept.discarded_bytes = total_bytes;
+        let (disk, path) = (Arc::clone(&self.disk), self.kept.path.clone());
+        if total_bytes == 0 || !has_room(disk.create_directories(&path))? {
+            return Ok(());
+        }
+        path.parent().map_or(Ok(()), |directory| disk.sync_directory(directory))?;
+        let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
+        if let Some(batch) = first.filter(|_| tail_bytes <= self.room_bytes) {
+            let copy = target(batch.base_offset);
+            if has_room(copy_region(&*disk, &active.file()?, batch.position..active.size_bytes(), &copy))? {
+                self.count(tail_bytes);
+            } else {
+                folder.remove_if_there(&copy)?;
+            }
+        }
+        // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
+        for segment in later.iter().rev().filter(|segment| segment.size_bytes() > 0) {
+            let file = folder.file(segment.base_offset(), "log");
+            let opened = disk.open(&file, OpenMode::ReadWrite)?;
+            // A preallocated file ends with zeros.
+            opened.set_size(segment.size_bytes())?;
+            opened.sync()?;
+            if has_room(disk.rename(&file, &target(segment.base_offset())))? {
+                self.count(segment.size_bytes());
+            }
+        }
+        if self.kept.kept_bytes == 0 { disk.remove_directory_all(&path) } else { disk.sync_directory(&path) }
+    }
+
+    fn count(&mut self, size_bytes: u64) {
+        self.kept.kept_bytes += size_bytes;
+        self.kept.discarded_bytes -= size_bytes;
+    }
+}
+
+/// Tells a lack of room, after which the truncation goes on, from other errors.
+fn has_room(result: io::Result<()>) -> io::Result<bool> {
+    match result {
+        Err(error) if Fault::of(&error) == Fault::Shortage => Ok(false),
+        other => other.map(|()| true),
+    }
+}

@@ -1,0 +1,134 @@
+//! Sets aside the records that a follower truncates, and deletes them again by their age, their size, or when live
+//! records need the room.
+//!
+//! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
+//! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use dohle_config::ServerConfig;
+use dohle_log::{KeptTruncation, PartitionLog};
+use dohle_model::Offset;
+use dohle_seams::{DiskSpace, Environment, RandomnessExt};
+use parking_lot::Mutex;
+
+use crate::disk_reserve::resume_bytes;
+use crate::hosted_directory::HostedDirectory;
+use crate::partition::Partition;
+
+/// The limits for the truncated records of one log directory. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TruncatedRetention {
+    /// `log.truncated.retention.ms`
+    pub time_ms: Option<u64>,
+    /// `log.truncated.retention.bytes`
+    pub size_bytes: Option<u64>,
+}
+
+impl TruncatedRetention {
+    pub(crate) fn of(config: &ServerConfig) -> Self {
+        let limit = |name| u64::try_from(config.own_value(name).as_i64()?).ok();
+        Self { time_ms: limit("log.truncated.retention.ms"), size_bytes: limit("log.truncated.retention.bytes") }
+    }
+}
+
+/// The truncated records in one log directory.
+#[derive(Debug, Default)]
+pub(crate) struct TruncatedRecords {
+    size_bytes: AtomicU64,
+    /// Held while a folder is written or deleted, only by threads that may block.
+    changing: Mutex<()>,
+}
+
+/// The bytes that a disk lacks until producers are safe from being refused.
+pub(crate) fn missing_bytes(space: DiskSpace) -> u64 {
+    resume_bytes(space.total_bytes).saturating_sub(space.usable_bytes)
+}
+
+impl Partition {
+    /// Truncates the log of this follower to `end`. Blocks.
+    pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
+        let (before, high_watermark) = (self.reader().log_end_offset(), self.high_watermark());
+        let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
+        if end >= before || (was_in_sync && end >= high_watermark) {
+            return log.truncate_to(end);
+        }
+        let Environment { disk, clock, randomness, .. } = &*self.environment;
+        let (directory, topic_partition) = (self.directory(), self.topic_partition());
+        let _changing = directory.truncated().changing.lock();
+        let space = disk.space(directory.path())?;
+        // Some file systems do not know their size.
+        let room_bytes = match space.total_bytes {
+            0 => u64::MAX,
+            total_bytes => space.usable_bytes.saturating_sub(resume_bytes(total_bytes)),
+        };
+        let (now_ms, random) = (clock.now_ms(), randomness.below(u64::MAX));
+        let mut keeper = directory.log_directory().truncation_keeper(topic_partition, now_ms, random, room_bytes);
+        let truncated = log.truncate_and_keep(end, Some(&mut keeper));
+        let KeptTruncation { path, kept_bytes, discarded_bytes } = keeper.kept();
+        directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
+        let (first_offset, last_offset) = (self.reader().log_end_offset().0, before.0 - 1);
+        if *kept_bytes > 0 {
+            tracing::warn!(
+                %topic_partition,
+                first_offset,
+                last_offset,
+                size_bytes = kept_bytes,
+                path = %path.display(),
+                "set aside records that the leader does not have; after an unclean election, they may be the last copy"
+            );
+        }
+        if *discarded_bytes > 0 && truncated.is_ok() {
+            tracing::warn!(
+                %topic_partition,
+                size_bytes = discarded_bytes,
+                "deleted records that the leader does not have, because the disk has no room to set them aside"
+            );
+        }
+        truncated
+    }
+}
+
+impl HostedDirectory {
+    /// The size of the truncated records that are kept here.
+    #[must_use]
+    pub fn truncated_bytes(&self) -> u64 {
+        self.truncated().size_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free. Blocks.
+    pub(crate) fn delete_truncated(
+        &self,
+        environment: &Environment,
+        retention: TruncatedRetention,
+        missing_bytes: u64,
+    ) {
+        let _changing = self.truncated().changing.lock();
+        let delete = || {
+            let folders = self.log_directory().truncated_folders()?;
+            let found_bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
+            self.truncated().size_bytes.store(found_bytes, Ordering::Relaxed);
+            for folder in folders {
+                let age_ms = u64::try_from(environment.clock.now_ms() - folder.truncated_at_ms).unwrap_or(0);
+                let reason = if retention.time_ms.is_some_and(|limit| age_ms >= limit) {
+                    "log.truncated.retention.ms"
+                } else if retention.size_bytes.is_some_and(|limit| self.truncated_bytes() > limit) {
+                    "log.truncated.retention.bytes"
+                } else if found_bytes - self.truncated_bytes() < missing_bytes {
+                    "live records need the room"
+                } else {
+                    break;
+                };
+                environment.disk.remove_directory_all(&folder.path)?;
+                self.truncated().size_bytes.fetch_sub(folder.size_bytes, Ordering::Relaxed);
+                let (path, size_bytes) = (folder.path.display(), folder.size_bytes);
+                tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
+            }
+            io::Result::Ok(())
+        };
+        if let Err(error) = delete() {
+            tracing::warn!(directory = %self.path().display(), %error, "cannot delete truncated records");
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! `dohle recover` for stopped nodes: shows what will happen, asks, and then leaves the work to `dohle-quorum`.
+
+mod inspect;
+mod options;
+
+use std::io::{BufRead, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use dohle_config::ServerConfig;
+use dohle_log::LogDirectory;
+use dohle_metadata::features::REPORTS_LOGS;
+use dohle_quorum::{Recovery, StoppedNode};
+use dohle_seams::live::{LiveClock, LiveRandomness};
+use dohle_seams::{RandomnessExt, WallClock};
+
+pub use self::options::RecoverCommand;
+use self::options::{AddressOptions, NodeOptions, RebuildOptions};
+use crate::{OpenStore, live_disk, ownership};
+
+/// How long another controller may take to accept a connection.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+const LOSSES: &str = "\
+What may be lost:
+  Changes of the metadata after that point are undone: new topics, settings, quotas, users and ACLs are missing.
+  Users, passwords, ACLs and topics that were deleted or changed after that point are back. Check them before clients connect.
+  Former limits of retention apply again. If you have raised one, start the brokers with a long log.initial.task.delay.ms.
+  Brokers set partitions aside that this metadata lacks, and `dohle recover topics` restores them.
+  Records that only lost disks had are gone.";
+
+/// The operator of a command.
+pub struct Terminal<'a> {
+    /// Their answers.
+    pub input: &'a mut dyn BufRead,
+    /// What they see.
+    pub out: &'a mut dyn Write,
+}
+
+impl Terminal<'_> {
+    /// Returns false for a dry run.
+    ///
+    /// # Errors
+    /// If the operator does not agree.
+    fn confirm(&mut self, options: &NodeOptions) -> anyhow::Result<bool> {
+        if options.dry_run {
+            writeln!(self.out, "Nothing was changed.")?;
+            return Ok(false);
+        }
+        let mut answer = String::new();
+        if !options.yes {
+            write!(self.out, "Type yes to go on: ")?;
+            self.out.flush()?;
+            self.input.read_line(&mut answer).context("cannot read the answer")?;
+            writeln!(self.out)?;
+            if !answer.trim().eq_ignore_ascii_case("yes") {
+                bail!("nothing was changed, because the answer was not yes. Without a terminal, add --yes");
+            }
+        }
+        self.out.flush()?;
+        Ok(true)
+    }
+}
+
+/// The `metadata.log.dir` of a node, which cannot start while this exists.
+struct LockedNode {
+    directory: LogDirectory,
+    node: StoppedNode,
+}
+
+impl LockedNode {
+    fn open(path: &Path) -> anyhow::Result<Self> {
+        let directory = LogDirectory::open(live_disk(), path)?;
+        let cluster_id = directory.meta().cluster_id.clone();
+        Ok(Self { directory, node: StoppedNode { disk: live_disk(), directory: path.to_owned(), cluster_id } })
+    }
+
+    fn of(config: &ServerConfig) -> anyhow::Result<Self> {
+        let locked = Self::open(&config.metadata_log_dir)?;
+        let owner = locked.directory.meta().node_id;
+        if owner != config.node_id.0 {
+            bail!("{} belongs to node {owner}, but node.id is {}", config.metadata_log_dir.display(), config.node_id);
+        }
+        Ok(locked)
+    }
+}
+
+/// Runs a command. `load` reads the configuration file of a node.
+///
+/// # Errors
+/// If the command is refused or fails. The message is for the user. After an error of the disk, the command can be
+/// repeated.
+pub fn recover(
+    command: &RecoverCommand,
+    load: &dyn Fn(&Path) -> anyhow::Result<ServerConfig>,
+    open_store: OpenStore<'_>,
+    terminal: &mut Terminal<'_>,
+) -> anyhow::Result<ExitCode> {
+    let on_node = |options: &NodeOptions, work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
+        let config = load(&options.config)?;
+        ownership::keep(&config.metadata_log_dir, || work(&config, &LockedNode::of(&config)?))
+    };
+    match command {
+        RecoverCommand::Inspect(options) => {
+            let mut folders = options.folders.clone();
+            for file in &options.config {
+                folders.push(load(file)?.metadata_log_dir);
+            }
+            inspect::inspect(&folders, open_store, terminal.out)
+        }
+        RecoverCommand::Rebuild(options) => {
+            on_node(&options.node, &mut |config, locked| rebuild(options, config, locked, open_store, terminal))
+        }
+        RecoverCommand::Join(options) => {
+            on_node(options, &mut |config, locked| join(options, config, &locked.node, open_store, terminal))
+        }
+        RecoverCommand::Addresses(options) => {
+            on_node(&options.node, &mut |config, locked| addresses(options, config, &locked.node, open_store, terminal))
+        }
+    }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn rebuild(
+    options: &RebuildOptions,
+    config: &ServerConfig,
+    locked: &LockedNode,
+    open_store: OpenStore<'_>,
+    terminal: &mut Terminal<'_>,
+) -> anyhow::Result<()> {
+    if !config.roles.controller {
+        bail!(
+            "node {} is only a broker. Format a controller with the same cluster id, and run this command with its \
+             configuration and with --from {}",
+            config.node_id,
+            config.metadata_log_dir.display()
+        );
+    }
+    let recovery = match Recovery::interrupted_rebuild(&locked.node)? {
+        Some(rest) => {
+            writeln!(terminal.out, "An earlier rebuild was interrupted. Its last steps will be repeated.")?;
+            rest
+        }
+        None => plan_rebuild(options, config, locked, open_store, terminal.out)?,
+    };
+    if !terminal.confirm(&options.node)? {
+        return Ok(());
+    }
+    let kept = recovery.carry_out(open_store)?;
+    let out = &mut *terminal.out;
+    writeln!(out, "Rebuilt. The former files of this node are in {}.", kept.display())?;
+    writeln!(out, "1. Start this node.")?;
+    writeln!(
+        out,
+        "2. Run `dohle recover join` for every other controller, after formatting any new disk, and start it."
+    )?;
+    if config.static_voters.is_empty() && !config.controller_quorum_auto_join_enable {
+        writeln!(out, "   Give each its vote with `kafka-metadata-quorum add-controller`.")?;
+    }
+    writeln!(out, "3. Start all brokers again. Remove those that are gone for good with `kafka-cluster unregister`.")?;
+    Ok(writeln!(out, "4. Check users and ACLs, and run `dohle recover topics` and `dohle status`.")?)
+}
+
+fn plan_rebuild(
+    options: &RebuildOptions,
+    config: &ServerConfig,
+    LockedNode { directory, node }: &LockedNode,
+    open_store: OpenStore<'_>,
+    out: &mut dyn Write,
+) -> anyhow::Result<Recovery> {
+    let is_other = |from: &&Path| std::fs::canonicalize(from).ok() != std::fs::canonicalize(&node.directory).ok();
+    let from = options.from.as_deref().filter(is_other);
+    let mut stale = None;
+    match from {
+        None => stale = node.metadata(open_store)?,
+        Some(from) => ownership::keep(from, || {
+            let source = LockedNode::open(from)?;
+            if source.node.cluster_id != node.cluster_id {
+                bail!(
+                    "{} belongs to cluster {}, and this node to {}: format it with the former id",
+                    from.display(),
+                    source.node.cluster_id,
+                    node.cluster_id
+                );
+            }
+            stale = source.node.metadata(open_store)?;
+            Ok(())
+        })?,
+    }
+    let source = from.unwrap_or(&node.directory).display();
+    let stale = stale.with_context(|| {
+        format!(
+            "{source} has no metadata. Find the latest with `dohle recover inspect`, and name its folder with --from"
+        )
+    })?;
+    if let Some((host, port)) = running_controller(config).filter(|_| !options.ignore_running) {
+        bail!(
+            "the controller at {host}:{port} accepts connections. Stop all controllers first: those with metadata could go \
+             on as a second quorum. If you know that it has none, add --ignore-running"
+        );
+    }
+    writeln!(out, "The quorum of cluster {} will be rebuilt from {source}:", node.cluster_id)?;
+    inspect::describe(&stale, out)?;
+    if let Some(own) = from.and_then(|_| node.metadata(open_store).ok().flatten()) {
+        writeln!(out, "That replaces the metadata in {}:", node.directory.display())?;
+        inspect::describe(&own, out)?;
+    }
+    writeln!(out, "What will happen:")?;
+    writeln!(
+        out,
+        "  Node {} becomes the only voter. The cluster keeps its id, topics, users and ACLs.",
+        config.node_id
+    )?;
+    writeln!(out, "  No replica counts as in sync. Each partition waits for its replicas, and elects the best log.")?;
+    writeln!(out, "  Controllers of the former quorum are refused until `dohle recover join` has been run for them.")?;
+    writeln!(out, "{LOSSES}")?;
+    let earlier = stale.image.brokers().filter(|broker| !broker.features.contains_key(REPORTS_LOGS.0));
+    let earlier: Vec<i32> = earlier.map(|broker| broker.id.0).collect();
+    if !earlier.is_empty() {
+        writeln!(
+            out,
+            "  The brokers {earlier:?} ran an earlier release, which deletes what it truncates. Start them with this one."
+        )?;
+    }
+    let target = (node, config, directory.meta().directory_id);
+    Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), LiveClock.now_ms())?)
+}
+
+/// A controller of the configuration that accepts a connection. This node is locked, and so is not among them.
+fn running_controller(config: &ServerConfig) -> Option<(String, u16)> {
+    let founders = config.founders().into_iter().map(|(_, host, port)| (host, port));
+    config.controller_addresses.iter().cloned().chain(founders).find(|address| {
+        let mut resolved = address.to_socket_addrs().into_iter().flatten();
+        resolved.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
+    })
+}
+
+fn join(
+    options: &NodeOptions,
+    config: &ServerConfig,
+    node: &StoppedNode,
+    open_store: OpenStore<'_>,
+    terminal: &mut Terminal<'_>,
+) -> anyhow::Result<()> {
+    let is_only_voter = matches!(config.static_voters[..], [(id, ..)] if id == config.node_id.0);
+    if is_only_voter || config.controller_addresses.is_empty() {
+        bail!("the configuration of node {} names no other controller that it could join", config.node_id);
+    }
+    let (recovery, out) = (Recovery::join(node, config)?, &mut *terminal.out);
+    if recovery.is_interrupted() {
+        writeln!(out, "An earlier run was interrupted. Its last steps will be repeated.")?;
+    } else {
+        writeln!(out, "Node {} will give up the metadata in {}:", config.node_id, node.directory.display())?;
+        match node.metadata(open_store) {
+            Ok(Some(metadata)) => inspect::describe(&metadata, out)?,
+            Ok(None) => writeln!(out, "  It has no metadata.")?,
+            Err(error) => writeln!(out, "  It cannot be read: {error}")?,
+        }
+        writeln!(out, "It will take the metadata of the quorum that it finds, and never found one itself.")?;
+        writeln!(
+            out,
+            "Its partitions stay. It sets aside those that the quorum lacks, and records that their leaders lack."
+        )?;
+    }
+    if terminal.confirm(options)? {
+        let kept = recovery.carry_out(open_store)?;
+        writeln!(terminal.out, "Done. The former metadata is in {}. Start the node.", kept.display())?;
+    }
+    Ok(())
+}
+
+fn addresses(
+    options: &AddressOptions,
+    config: &ServerConfig,
+    node: &StoppedNode,
+    open_store: OpenStore<'_>,
+    terminal: &mut Terminal<'_>,
+) -> anyhow::Result<()> {
+    for (at, (id, _)) in options.voters.iter().enumerate() {
+        if options.voters[..at].iter().any(|(other, _)| other == id) {
+            bail!("--voters names node {id} twice");
+        }
+    }
+    let moves = node.plan_moves(config, &options.voters, open_store)?;
+    for (id, (old_host, old_port), (host, port)) in &moves {
+        writeln!(
+            terminal.out,
+            "Node {} will look for voter {id} at {host}:{port} instead of {old_host}:{old_port}.",
+            config.node_id
+        )?;
+    }
+    if moves.is_empty() {
+        writeln!(
+            terminal.out,
+            "The metadata log has these addresses already, and node {} will use them.",
+            config.node_id
+        )?;
+    }
+    writeln!(terminal.out, "Nothing can be lost: the voters and their metadata stay as they are.")?;
+    if terminal.confirm(&options.node)? {
+        node.move_voters(&moves)?;
+        writeln!(
+            terminal.out,
+            "Done. Do the same for the other voters, put the new addresses in all configurations, and start the nodes."
+        )?;
+    }
+    Ok(())
+}
