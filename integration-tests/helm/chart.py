@@ -29,6 +29,7 @@ MISTAKES = {
     "tls.existingSecret=": "*.dohle-nodes.kafka.svc.cluster.local",
     "tls.certManager.enabled=true": "Set either",
     "clients.admin.existingSecret=": "Set clients.admin.existingSecret",
+    "hold=no": "want boolean",
     "pools.combined.replica=4": "'replica' not allowed",
     "pools.combined.replicas=2": "the number of brokers is 2",
     "pools.combined.replicas=0,pools.broker.replicas=3": "role controller",
@@ -133,6 +134,19 @@ def check_rendering() -> None:
     check("address: third\n" in services, "an annotation cannot choose by the ordinal")
 
 
+def check_hold() -> None:
+    options = [ID, f"--values={CHART}/examples/separate-roles.yaml"]
+    usual, held = render(*options), render(*options, "--set=hold=true")
+    check(usual.count("[dohle, server,") == 2 and "[dohle, server," not in held, "a held pod runs a server")
+    check("/health/live" not in held, "the kubelet would restart a held pod")
+    check(held.count("/health/caught-up") == 2, "a hold that is set by mistake would roll through all pods")
+    hooks = re.findall(r"helm\.sh/hook: (p.*)", held)
+    check(hooks == ["pre-upgrade,pre-rollback"], f"a hold needs only the Job that guards the nodes, and has {hooks}")
+    for line in re.findall(r".*(?:mountPath|dohle/settings:|name: KAFKA_).*", usual.split("kind: Job")[0]):
+        check(line in held, f"a held pod lacks {line}")
+    check("hold is set" in notes("--set=hold=true") and "hold is set" not in notes(), "the notes do not show a hold")
+
+
 def check_reused_values(folder: Path) -> None:
     """`helm upgrade --reuse-values` renders the new templates with the defaults of the installed chart."""
     for template in (CHART / "templates").glob("[!_]*"):
@@ -164,6 +178,7 @@ def check_installation(api: ControlPlane) -> None:
     )
     for example in EXAMPLES:
         run(*admit, stdin=render(ID, "-f", example))
+    run(*admit, stdin=render(*LEAST, "--set=hold=true"))
     for example in EXAMPLES:
         run("helm", "install", example.stem, CHART, ID, "-f", example)
         print(f"installed {example.name}")
@@ -200,6 +215,7 @@ def main() -> None:
         try:
             check_files(Path(folder))
             check_rendering()
+            check_hold()
             check_reused_values(Path(folder))
             api = ControlPlane(Path(folder))
             check_installation(api)

@@ -43,6 +43,7 @@ from programs import (
 WAITING = "waiting until the cluster can do without this node"
 UNSAFE = "stopping although it is not safe"
 EXPIRED = "its session has expired"
+HELD = "No server runs"
 UPGRADE = [
     "helm",
     "upgrade",
@@ -281,6 +282,34 @@ class Cluster:
         # The final check then reads from the new volume, too.
         wait_for("the preferred leaders", self.has_preferred_leaders)
 
+    def lose_most_volumes(self) -> None:
+        def are_held() -> bool:
+            pods = [it for it in self.kubelet.history if it.is_running()]
+            return len(pods) == 3 and all(it.grace is None and HELD in it.log.read_text() for it in pods)
+
+        def replace_volume(name: str, *options: str) -> None:
+            former = self.kubelet.pod(name)
+            run("kubectl", "delete", "persistentvolumeclaim", f"disk-0-{name}", "--wait=false")
+            run("kubectl", "delete", "pod", name, *options)
+            wait_for(f"a new {name}", lambda: (it := self.kubelet.pod(name)) is not former and it.log.read_text())
+
+        before, lost = self.voters(), ["dohle-combined-0", "dohle-combined-1"]
+        for name in lost:
+            self.kubelet.pod(name).kill()
+        for name in lost:
+            replace_volume(name, "--force")
+        printed("Disaster recovery")
+        wait_for("three held pods", are_held)
+        # A server has already run on the new volume of node 0, and none on this one.
+        replace_volume(lost[1])
+        for block in range(1, 5):
+            printed("Disaster recovery", block)
+        self.await_health(3)
+        wait_for("three voters", lambda: len(self.voters()) == 3)
+        kept = {node for node, directory in self.voters().items() if directory == before[node]}
+        check(kept == {2}, f"the voters {kept} have their former volumes")
+        check(all(it == {0, 1, 2} for it in self.replicas("Isr")), "a node is ready without its replicas")
+
     def change_the_claim_template(self) -> None:
         before = self.running()
         for options in (["--set=nodes.storage.size=30Gi"], []):
@@ -368,6 +397,7 @@ STEPS: list[Callable[[Cluster], None]] = [
     Cluster.refuse_harmful_upgrades,
     Cluster.change_stored_settings,
     Cluster.lose_the_first_volume,
+    Cluster.lose_most_volumes,
     Cluster.change_the_claim_template,
     Cluster.renew_certificates,
     Cluster.open_node_ports,

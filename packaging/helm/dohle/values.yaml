@@ -8,6 +8,9 @@ clusterId: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
+# For disaster recovery. The pods of the nodes start without a server, so that `kubectl exec` can run `dohle recover` on their volumes.
+hold: false
+
 image:
   repository: dohle
   # The default is the chart's appVersion.

@@ -107,8 +107,13 @@ spec:
   containers:
     - name: dohle
       {{- include "dohle.containerSettings" $root | nindent 6 }}
+      {{- if $root.Values.hold }}
+      # The first process of a container ignores SIGTERM unless it handles it.
+      command: [bash, -c, 'trap "exit 0" TERM; echo "No server runs, because the value hold is set."; sleep infinity & wait']
+      {{- else }}
       # The start scripts of the image would write to its root.
       command: [dohle, server, --config, /etc/dohle/settings/server.properties]
+      {{- end }}
       env:
         {{- toYaml $variables | nindent 8 }}
       {{- with $pool.envFrom }}
@@ -127,12 +132,15 @@ spec:
         - {name: controller, containerPort: 9093}
         {{- end }}
         - {name: monitoring, containerPort: 9404}
+      {{- /* A held pod keeps its readiness probe and fails it. So a hold that is set by mistake stops only one pod of each pool. */}}
+      {{- if not $root.Values.hold }}
       # It also answers during the recovery of the logs, so no startup probe is needed.
       livenessProbe:
         httpGet: {path: /health/live, port: monitoring}
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
+      {{- end }}
       readinessProbe:
         httpGet: {path: /health/caught-up, port: monitoring}
         periodSeconds: 2

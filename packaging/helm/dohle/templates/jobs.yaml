@@ -3,6 +3,8 @@
 {{- /* No setting stands in the way of a rollback, so `check` does not run then. */ -}}
 {{- range $step, $hooks := dict "check" "pre-upgrade" "drain" "pre-upgrade,pre-rollback" "finish" "post-upgrade,post-rollback" }}
 {{- $isCheck := eq $step "check" }}
+{{- /* `check` could refuse a hold, and `finish` would wait for a quorum. `drain` asks the cluster only if nodes leave. */}}
+{{- if or (not $.Values.hold) (eq $step "drain") }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -27,4 +29,5 @@ spec:
     spec:
       {{- $arguments := get (dict "check" list "drain" (prepend $.Values.jobs.drainOptions $step) "finish" (list $step)) $step }}
       {{- include "dohle.scriptPod" (list $ ($isCheck | ternary "check" "shrink") $arguments) | nindent 6 }}
+{{- end }}
 {{- end }}
