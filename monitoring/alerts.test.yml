@@ -163,6 +163,23 @@ tests:
             exp_annotations:
               summary: "The lag of workers is not known in 2 partitions of jobs: beyond-end"
 
+  - name: GroupsNotMeasured
+    interval: 1m
+    input_series:
+      - series: dohle_consumergroups_omitted{job="kafka",instance="a"}
+        values: 0 2x16 0
+      - series: dohle_sharegroups_omitted{job="kafka",instance="a"}
+        values: 0x18
+    alert_rule_test:
+      - { alertname: GroupsNotMeasured, eval_time: 15m }
+      - { alertname: GroupsNotMeasured, eval_time: 18m }
+      - alertname: GroupsNotMeasured
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a reports no lag for 2 groups: its groups read too many partitions"
+
   - name: RecordsDeletedUnread
     interval: 1m
     input_series:

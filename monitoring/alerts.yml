@@ -50,6 +50,12 @@ groups:
         for: 15m
         annotations:
           summary: "The lag of {{ $labels.group }} is not known in {{ $value }} partitions of {{ $labels.topic }}: {{ $labels.cause }}"
+      - alert: GroupsNotMeasured
+        # For these groups, neither ConsumersBehind nor LagUnknown can fire.
+        expr: dohle_consumergroups_omitted + dohle_sharegroups_omitted > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} reports no lag for {{ $value }} groups: its groups read too many partitions"
       - alert: RecordsDeletedUnread
         expr: dohle_group_deleted_unread_records > 0
         for: 1m

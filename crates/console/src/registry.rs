@@ -180,7 +180,10 @@ impl Registry {
     }
 
     async fn fetch_with_references(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
+        // In the context of a URL, an id is not found under another subject, and its own may be named after a record.
+        let has_context = self.servers.iter().all(|server| server.url.path().contains("/contexts/"));
         let path = match id {
+            SchemaId::Id(_) if has_context => format!("schemas/ids/{id}"),
             SchemaId::Id(_) => format!("schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED)),
             SchemaId::Guid(_) => format!("schemas/guids/{id}"),
         };

@@ -63,6 +63,8 @@ pub struct Settings {
     pub(crate) hosts: Vec<String>,
     pub(crate) tls: Option<ServerTls>,
     pub(crate) proxy: Option<Proxy>,
+    /// Whether the last address in `X-Forwarded-For` can be believed.
+    pub(crate) proxy_reports_address: bool,
     pub(crate) is_read_only: bool,
     pub(crate) registry: Option<Arc<Registry>>,
     pub(crate) reading: Arc<ReadingBudget>,
@@ -90,9 +92,15 @@ impl Settings {
         }
         let mut hosts = hosts(&text("hosts").unwrap_or_default())?;
         hosts.extend(listener.as_ref().and_then(|(name, _)| name.clone()));
-        let is_read_only = text("read.only").map_or(Ok(false), |value| {
-            value.to_ascii_lowercase().parse().map_err(|_| invalid("read.only", "the value must be true or false"))
-        })?;
+        let flag = |name| {
+            text(name).map_or(Ok(false), |value| {
+                value.to_ascii_lowercase().parse().map_err(|_| invalid(name, "the value must be true or false"))
+            })
+        };
+        let (is_read_only, proxy_reports_address) = (flag("read.only")?, flag("proxy.reports.address")?);
+        if proxy_reports_address && proxy.is_none() {
+            return Err(invalid("proxy.reports.address", "it needs console.proxy.url"));
+        }
         let registry =
             Registry::new(&own, &network, &environment.offload).map_err(SettingsError::Registry)?.map(Arc::new);
         Ok(Self {
@@ -101,6 +109,7 @@ impl Settings {
             hosts,
             tls,
             proxy,
+            proxy_reports_address,
             is_read_only,
             registry,
             reading: Arc::default(),

@@ -42,8 +42,13 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     for (group, partitions) in lags.measured.iter().chain(&backlogs.measured) {
         for partitions in partitions.chunk_by(|left, right| left.topic == right.topic) {
             let (sum, labels) = (LagSum::of(partitions), vec![group.group_id.clone(), partitions[0].topic.to_string()]);
-            let causes =
-                [("no-answer", sum.unanswered), ("no-commit", sum.uncommitted), ("beyond-end", sum.beyond_end)];
+            let undated = partitions.iter().filter(|it| it.records().is_some() && it.age().is_none()).count();
+            let causes = [
+                ("no-answer", sum.unanswered),
+                ("no-commit", sum.uncommitted),
+                ("beyond-end", sum.beyond_end),
+                ("no-age", undated),
+            ];
             let causes = causes.into_iter().filter(|(_, count)| *count > 0);
             unknown.extend(causes.map(|(cause, count)| ([&labels[..], &[cause.to_owned()]].concat(), count)));
             deleted.extend((sum.deleted_unread > 0).then_some((labels, sum.deleted_unread)));

@@ -229,6 +229,23 @@ fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
 }
 
 #[test]
+fn a_lag_whose_age_was_not_found_is_named() {
+    simulate(8, |mut world| async move {
+        let (node, mut client) = start(&mut world).await;
+        let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
+        for _ in 0..7 {
+            producer.produce(&mut client, OPEN, 0, &vec!["value".to_owned(); 4096]).await.unwrap().unwrap();
+        }
+        producer.end(&mut client, false).await.unwrap().unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let scraped = node.monitor().scrape().await;
+        let unknown = scraped.iter().filter(|it| it.definition.name == "dohle_group_lag_unknown_partitions");
+        let labels: Vec<_> = unknown.flat_map(|family| &family.samples).map(|it| it.labels.join(" ")).collect();
+        assert_eq!(labels, ["hidden open no-age"]);
+    });
+}
+
+#[test]
 fn an_offset_beyond_the_end_is_named_and_its_lag_is_unknown() {
     simulate(7, |mut world| async move {
         let (node, mut client) = start(&mut world).await;

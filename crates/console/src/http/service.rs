@@ -96,9 +96,11 @@ impl Service {
         })
     }
 
-    /// The address of the browser. Behind a declared proxy, all connections have that of the proxy.
+    /// The address of the browser. Anybody can send the header, so it counts only if the operator vouches for it.
     fn visitor(&self, addresses: Addresses, head: &Parts) -> IpAddr {
-        self.context.settings.proxy.as_ref().and_then(|_| guard::forwarded_for(&head.headers)).unwrap_or(addresses.peer)
+        guard::forwarded_for(&head.headers)
+            .filter(|_| self.context.settings.proxy_reports_address)
+            .unwrap_or(addresses.peer)
     }
 
     async fn dispatch(

@@ -457,9 +457,18 @@ async fn browser_gets_the_frame_of_a_page_that_hangs() {
 }
 
 #[tokio::test]
+async fn visitor_cannot_choose_the_address_by_which_failed_logins_count() {
+    let console = start(Identity::Viewer(vec![dohle_security::SaslMechanism::Plain]), "proxy.url=http://localhost");
+    for (number, expected) in [400, 400, 400, 400, 400, 429].into_iter().enumerate() {
+        let header = format!("X-Forwarded-For: 192.0.2.{number}");
+        assert_eq!(post(&console, "/login", &[&header], "user=alice&password=%00").await.status(), expected);
+    }
+}
+
+#[tokio::test]
 async fn failed_logins_behind_a_proxy_count_for_the_address_that_it_reports() {
     let identity = Identity::Viewer(vec![dohle_security::SaslMechanism::Plain]);
-    let console = start(identity, "proxy.url=http://localhost");
+    let console = start(identity, "proxy.url=http://localhost\nproxy.reports.address=true");
     // No broker is asked about a password with this character.
     let status = async |header| post(&console, "/login", &[header], "user=alice&password=%00").await.status();
     for _ in 0..5 {

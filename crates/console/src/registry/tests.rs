@@ -100,6 +100,10 @@ fn answer(path: &str) -> (u16, String) {
             json!({"schema": schema, "references": [{"name": "", "subject": subject, "version": version}]}).to_string(),
         )
     };
+    // The subjects of this context are named after records, so none is that of a topic.
+    if let Some(path) = path.strip_prefix("/contexts/.dev").filter(|path| !path.contains("?subject=")) {
+        return answer(path);
+    }
     if let Some(version) = path.strip_prefix("/subjects/endless/versions/") {
         let version: u32 = version.trim_end_matches("?deleted=true").parse().unwrap();
         return record("Link", "next", "null", "endless", version + 1);
@@ -183,6 +187,12 @@ async fn an_id_and_its_references_are_those_of_the_context_of_the_topic() {
         let payload = Payload { part: Part::Value, topic, key: None, value: Some(&value), headers: &[] };
         assert_eq!(Decoder::new(registry.clone()).decode(payload, None, 1000).await.unwrap().text, text);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_in_the_context_of_the_url_may_have_any_subject() {
+    let mut decoder = decoder(&Arc::default(), &[("url", "http://registry/contexts/.dev")]);
+    assert_eq!(shown(&mut decoder, Part::Value, ORDER).await, ORDER_JSON);
 }
 
 #[tokio::test(start_paused = true)]
