@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_metadata::Image;
-use dohle_metadata::features::REPORTS_LOGS;
+use dohle_metadata::features::{NEW_CLUSTER, REPORTS_LOGS};
 use dohle_model::{BrokerId, Uuid};
 use dohle_protocol::messages::report_logs_request::ReplicaLog;
-use dohle_protocol::messages::{ElectLeadersRequest, ReportLogsRequest};
+use dohle_protocol::messages::{BrokerRegistrationRequest, ElectLeadersRequest, ReportLogsRequest};
 
 use super::cluster::{Cluster, feature, registration};
 use crate::{awaits_logs, rebuilt_image};
@@ -129,20 +129,23 @@ fn last_leader_gives_way_only_to_a_log_that_is_known_to_be_better() {
     for (own_report, leader) in
         [(None, Some(1)), (Some((-1, -1)), None), (Some((0, 4)), Some(2)), (Some((0, 6)), Some(1))]
     {
-        let mut cluster = Cluster::of(&[1, 2]);
+        let mut cluster = Cluster::with_features(&NEW_CLUSTER, 1, |_| {});
+        cluster.join(1);
+        cluster.join(2);
         cluster.create_assigned("t", &[&[1, 2]]);
-        let mut state = cluster.partition("t", 0).clone();
-        (state.leader, state.isr, state.last_known_elr) = (None, Vec::new(), vec![BrokerId(1)]);
-        cluster.replace_partition("t", 0, &state);
-        cluster.fail_over();
+        for id in [2, 1] {
+            cluster.controller.fence_lost_broker(BrokerId(id));
+            cluster.commit();
+        }
         cluster.now += Duration::from_secs(60);
-        [1, 2].into_iter().for_each(|id| cluster.controller.fence_lost_broker(BrokerId(id)));
-        cluster.commit();
         register(&mut cluster, 2);
         report(&mut cluster, 2, (0, 5));
         match own_report {
             None => {
-                cluster.join(1);
+                let of_earlier_release =
+                    BrokerRegistrationRequest { log_dirs: registration(1, 1).log_dirs, ..registration(1, 2) };
+                let epoch = cluster.register(&of_earlier_release).unwrap();
+                cluster.heartbeat(1, epoch, |_| {});
             }
             Some(log) => {
                 register(&mut cluster, 1);
