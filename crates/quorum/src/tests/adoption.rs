@@ -458,7 +458,7 @@ fn release_can_be_interrupted_at_every_step() {
                 let quorum = machine.start().await;
                 super::join(&quorum.controller(), 2).await;
                 assert_eq!(create_topic(&quorum.controller(), "new").await.unwrap(), ErrorCode::None);
-                let expected = without_founding(&quorum.controller().image());
+                let expected = quorum.controller().image();
                 quorum.shutdown().await;
 
                 machine.disk.fail_after(Some(changes));
@@ -492,13 +492,15 @@ fn release_can_be_interrupted_at_every_step() {
                     "{names:?}"
                 );
                 let image = kafkas_image(&machine.disk).unwrap();
-                assert_eq!(contents(&image), contents(&expected), "step {changes}");
+                assert_eq!(contents(&image), contents(&without_founding(&expected)), "step {changes}");
                 let plan = plan(&machine.disk).unwrap().found().unwrap();
                 assert_eq!(plan.lowered.len(), 1, "the former levels are restored: {plan:?}");
                 assert!(i64::try_from(plan.end_offset).unwrap() > expected.metadata_offset() && plan.epoch >= 5);
                 adopt(&machine.disk).unwrap();
                 let quorum = machine.start().await;
-                assert_eq!(contents(&quorum.controller().image()), contents(&expected));
+                let again = quorum.controller().image();
+                assert_eq!(contents(&without_founding(&again)), contents(&without_founding(&expected)));
+                assert!(again.founding().is_some() && again.founding() != expected.founding());
                 quorum.shutdown().await;
                 result.is_ok()
             });
