@@ -22,11 +22,14 @@ const HARMFUL: [&str; 8] = [
 ];
 
 /// Errors that come from stopping and starting nodes, whichever program they run.
-const USUAL: [&str; 12] = [
+const USUAL: [&str; 14] = [
     // An active controller is stopped.
     "because the event queue is now closed",
     // ApiVersions reaches a controller of 3.9 that is shutting down.
     "ControllerServer.featuresPublisher()",
+    // The same with 4.4, which then also fails to count the error.
+    "ControllerServer.raftManager()",
+    "RequestMetrics$ErrorMeter.getOrCreateMeter()",
     // A coordinator writes just as its partition gets another leader.
     "NotLeaderOrFollowerException",
     // Kafka 4.0 logs only the message of that exception.
@@ -58,8 +61,15 @@ pub(super) fn harm_to_kafka(log: &[String]) -> Vec<String> {
         format!("{line} {}", log.get(at + 1).filter(|next| !is_entry(next)).map_or("", String::as_str))
     });
     entries
+        // Kafka builds the indexes of the truncated records that Dohle has set aside.
+        .filter(|entry| !(entry.contains("Could not find offset index file") && is_truncation(entry)))
         .filter(|entry| (entry.contains("] ERROR ") || has_any(entry, &HARMFUL)) && !has_any(entry, &USUAL))
         .collect()
+}
+
+/// Whether a text names a folder with truncated records.
+fn is_truncation(text: &str) -> bool {
+    text.split('/').any(|name| name.contains(".00000000") && name.ends_with("-stray"))
 }
 
 /// The lines of a log of Dohle that ask an operator to act.
@@ -159,6 +169,8 @@ fn segments(replica: &Path) -> Result<Vec<PathBuf>> {
 
 fn sorted_entries(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    // A replica that was killed may have had uncommitted records.
+    paths.retain(|path| !is_truncation(&path.to_string_lossy()));
     paths.sort();
     Ok(paths)
 }
