@@ -36,6 +36,18 @@ pub struct Usage {
     pub delay: Duration,
 }
 
+impl Usage {
+    /// Keeps the 1000 quotas that are closest to their limits.
+    #[must_use]
+    pub fn closest_to_limits(mut used: Vec<Self>) -> Vec<Self> {
+        if used.len() > REPORTED_MAX {
+            used.select_nth_unstable_by(REPORTED_MAX, |a, b| (b.rate / b.limit).total_cmp(&(a.rate / a.limit)));
+            used.truncate(REPORTED_MAX);
+        }
+        used
+    }
+}
+
 #[derive(Debug)]
 struct Account {
     bucket: Bucket,
@@ -53,13 +65,26 @@ pub struct Ledger {
     terms: Enforcement,
     accounts: BTreeMap<QuotaOwner, Account>,
     size_bytes: usize,
+    size_max_bytes: usize,
 }
 
 impl Ledger {
     /// An empty ledger. It allocates nothing before its first use.
     #[must_use]
     pub fn new(kind: QuotaKind, window: QuotaWindow) -> Self {
-        Self { kind, terms: kind.terms(window), accounts: BTreeMap::new(), size_bytes: 0 }
+        Self {
+            kind,
+            terms: kind.terms(window),
+            accounts: BTreeMap::new(),
+            size_bytes: 0,
+            size_max_bytes: SIZE_MAX_BYTES,
+        }
+    }
+
+    /// Empty ledgers that divide the memory of one among them.
+    #[must_use]
+    pub fn shards<const COUNT: usize>(kind: QuotaKind, window: QuotaWindow) -> [Self; COUNT] {
+        std::array::from_fn(|_| Self { size_max_bytes: SIZE_MAX_BYTES / COUNT, ..Self::new(kind, window) })
     }
 
     /// The amount that a connection may ask for at once: the burst, shared with the connections that wait for the
@@ -139,14 +164,10 @@ impl Ledger {
             let mut recent = account.recent;
             recent.advance(now);
             let (rate, delay) = (recent.rate(now), recent.delay());
-            (rate > 0.0 || !delay.is_zero()).then_some((rate, account.bucket.limit(), delay, holder))
+            let (kind, limit) = (self.kind, account.bucket.limit());
+            (rate > 0.0 || !delay.is_zero()).then(|| Usage { kind, holder: holder.clone(), limit, rate, delay })
         });
-        let mut used: Vec<_> = used.collect();
-        if used.len() > REPORTED_MAX {
-            used.select_nth_unstable_by(REPORTED_MAX, |a, b| (b.0 / b.1).total_cmp(&(a.0 / a.1)));
-        }
-        let (kind, used) = (self.kind, used.into_iter().take(REPORTED_MAX));
-        used.map(|(rate, limit, delay, holder)| Usage { kind, holder: holder.clone(), limit, rate, delay }).collect()
+        Usage::closest_to_limits(used.collect())
     }
 
     /// `change` returns the amount that it has counted, and the delay.
@@ -168,14 +189,14 @@ impl Ledger {
         account.recent.add(amount, delay);
         let growth_bytes = account.queue.size_bytes() - queue_bytes;
         self.size_bytes += growth_bytes;
-        if self.size_bytes > SIZE_MAX_BYTES {
+        if self.size_bytes > self.size_max_bytes {
             self.forget_lightest(now);
         }
         delay
     }
 
     fn open(&mut self, quota: &Quota, now: Duration) -> &mut Account {
-        if self.size_bytes + size_bytes(&quota.holder) > SIZE_MAX_BYTES {
+        if self.size_bytes + size_bytes(&quota.holder) > self.size_max_bytes {
             self.forget_lightest(now);
         }
         self.size_bytes += size_bytes(&quota.holder);
@@ -190,7 +211,7 @@ impl Ledger {
         // Numbers that are not negative have the order of their bits.
         accounts.sort_by_cached_key(|(_, account)| account.bucket.level(now).to_bits());
         for (holder, account) in accounts {
-            if self.size_bytes > SIZE_MAX_BYTES / 2 {
+            if self.size_bytes > self.size_max_bytes / 2 {
                 self.size_bytes -= size_bytes(&holder) + account.queue.size_bytes();
             } else {
                 self.accounts.insert(holder, account);

@@ -9,7 +9,7 @@ use crate::kind::QuotaKind;
 use crate::kind::entity_type::{CLIENT_ID, IP, USER};
 
 /// The connections that share a quota.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaOwner {
     /// Those of a user, of a client id, or of both.
     Clients {

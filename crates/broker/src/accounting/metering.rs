@@ -15,9 +15,10 @@ use dohle_network::{Connection, Outcome};
 use dohle_protocol::header::RequestHeader;
 use dohle_protocol::{ApiKey, Message};
 use dohle_quorum::ControllerHandle;
-use dohle_quotas::{Ledger, Quota, QuotaKind, QuotaWindow, Usage, throttle_time_ms};
-use parking_lot::Mutex;
+use dohle_quotas::{Quota, QuotaKind, QuotaWindow, Usage, throttle_time_ms};
 use tokio::time::{Instant, timeout};
+
+use super::sharded_ledger::ShardedLedger;
 
 /// How long [`mutation_usage`] waits for a controller that is busy or cannot commit.
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -38,16 +39,16 @@ pub(crate) async fn mutation_usage(controller: &ControllerHandle) -> Vec<Usage> 
 #[derive(Debug)]
 pub(crate) struct ClientQuotaManager {
     origin: Instant,
-    produced: Mutex<Ledger>,
-    fetched: Mutex<Ledger>,
-    worked: Mutex<Ledger>,
+    produced: ShardedLedger,
+    fetched: ShardedLedger,
+    worked: ShardedLedger,
 }
 
 impl ClientQuotaManager {
     pub(crate) fn new(config: &ServerConfig) -> Self {
         let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
-        let [produced, fetched, worked] = [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request]
-            .map(|kind| Mutex::new(Ledger::new(kind, window)));
+        let [produced, fetched, worked] =
+            [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request].map(|kind| ShardedLedger::new(kind, window));
         Self { origin: Instant::now(), produced, fetched, worked }
     }
 
@@ -71,7 +72,7 @@ impl ClientQuotaManager {
 
     /// The quotas in use.
     pub(crate) fn usage(&self) -> Vec<Usage> {
-        [&self.produced, &self.fetched, &self.worked].iter().flat_map(|it| it.lock().usage(self.now())).collect()
+        [&self.produced, &self.fetched, &self.worked].iter().flat_map(|it| it.usage(self.now())).collect()
     }
 
     fn now(&self) -> Duration {
@@ -111,7 +112,7 @@ impl Meter {
         let began = quota_manager.now();
         let result = work();
         let now = quota_manager.now();
-        quota_manager.worked.lock().count(quota, now.saturating_sub(began).as_secs_f64() * 100.0, now);
+        quota_manager.worked.lock(quota).count(quota, now.saturating_sub(began).as_secs_f64() * 100.0, now);
         result
     }
 
@@ -130,7 +131,7 @@ impl Meter {
     /// The delay for the request time so far. The work that is still running counts for the client's next response.
     pub(crate) fn delay_for_time(&self) -> Duration {
         self.time().map_or(Duration::ZERO, |(quota_manager, quota)| {
-            quota_manager.worked.lock().charge(quota, 0.0, quota_manager.now())
+            quota_manager.worked.lock(quota).charge(quota, 0.0, quota_manager.now())
         })
     }
 
@@ -146,7 +147,7 @@ impl Meter {
     /// Counts a produce request, and returns the delay for it.
     pub(crate) fn charge_produced(&self, size_bytes: usize) -> Duration {
         let Some((quota_manager, quota)) = self.bytes() else { return Duration::ZERO };
-        quota_manager.produced.lock().charge(quota, size_bytes as f64, quota_manager.now())
+        quota_manager.produced.lock(quota).charge(quota, size_bytes as f64, quota_manager.now())
     }
 
     /// The most bytes that the quota lets one fetch have.
@@ -154,7 +155,7 @@ impl Meter {
         let Some(Quotas { quota_manager, connection, bytes: Some(quota), .. }) = self.0.as_deref() else {
             return usize::MAX;
         };
-        quota_manager.fetched.lock().share(quota, *connection, quota_manager.now()).ceil() as usize
+        quota_manager.fetched.lock(quota).share(quota, *connection, quota_manager.now()).ceil() as usize
     }
 
     /// Counts the records of a fetch response if the quota has room for them, and for the fetches that were refused
@@ -167,14 +168,14 @@ impl Meter {
             return Ok(());
         };
         let amount = size_bytes() as f64;
-        quota_manager.fetched.lock().admit_in_turn(quota, *connection, amount, quota_manager.now())
+        quota_manager.fetched.lock(quota).admit_in_turn(quota, *connection, amount, quota_manager.now())
     }
 
     /// Counts the rest of a fetch response, whose size is only known once it is encoded.
     pub(crate) fn count_fetched(&self, size_bytes: impl FnOnce() -> usize) {
         if let Some((quota_manager, quota)) = self.bytes() {
             let amount = size_bytes() as f64;
-            quota_manager.fetched.lock().count(quota, amount, quota_manager.now());
+            quota_manager.fetched.lock(quota).count(quota, amount, quota_manager.now());
         }
     }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod admission;
 pub(crate) mod errors;
 pub(crate) mod metering;
+mod sharded_ledger;
 pub(crate) mod telemetry;
