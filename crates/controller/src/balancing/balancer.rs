@@ -250,7 +250,7 @@ impl Balancer {
             tracing::info!(obstacle = %named, ?reassigned, "automatic balancing waits");
         }
         state.obstacle = named;
-        if obstacle.is_some_and(|it| it.stops_repairs(&self.history, &self.settings, now)) {
+        if obstacle.is_some_and(Obstacle::stops_repairs) {
             return;
         }
         // A new controller lacks reports at first, without which a repair could fill a disk.

@@ -1,5 +1,5 @@
 //! Decides whether moves may start. A user's pause also stops the repair of lost replicas, and the balancer's own do
-//! not. Both kinds have a limit.
+//! not. Each pause has a limit, and only a further action of a user renews theirs.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,14 +22,10 @@ pub(super) enum Obstacle {
 }
 
 impl Obstacle {
-    /// Whether lost replicas have to wait, too. One reassignment may follow the other for days, so together they delay
-    /// a repair only as long as one may.
-    pub(super) fn stops_repairs(self, history: &History, settings: &BalanceSettings, now: Duration) -> bool {
+    /// Whether lost replicas have to wait, too.
+    pub(super) fn stops_repairs(self) -> bool {
         match self {
-            Self::Reassignment => {
-                settings.absence_max.is_none_or(|limit| history.away_for(limit + settings.move_timeout, now).is_empty())
-            }
-            Self::Overruled => true,
+            Self::Reassignment | Self::Overruled => true,
             Self::Absence(_) | Self::RecentChange => false,
         }
     }

@@ -699,24 +699,21 @@ fn reassignment_of_a_user_that_does_not_end_stays_and_holds_up_others_only_for_a
 }
 
 #[test]
-fn reassignments_that_follow_each_other_hold_up_a_repair_only_for_a_time() {
+fn reassignments_that_follow_each_other_hold_up_a_repair_until_the_last_has_ended() {
     let mut it = Balanced::new();
     it.cluster.create_assigned("u", &[&[1, 2]]);
     it.lose(3);
-    let reorder = |it: &mut Balanced, ticks| {
-        for _ in 0..ticks {
-            let replicas = Some(it.cluster.partition("u", 0).replicas.iter().rev().map(|id| id.0).collect());
-            let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
-            let topics = vec![ReassignableTopic { name: "u".to_owned(), partitions }];
-            let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-            it.cluster.controller.alter_partition_reassignments(&request);
-            it.cluster.commit();
-            it.run(1);
-        }
-    };
-    reorder(&mut it, 60);
+    for _ in 0..70 {
+        let replicas = Some(it.cluster.partition("u", 0).replicas.iter().rev().map(|id| id.0).collect());
+        let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
+        let topics = vec![ReassignableTopic { name: "u".to_owned(), partitions }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        it.cluster.controller.alter_partition_reassignments(&request);
+        it.cluster.commit();
+        it.run(1);
+    }
     assert_eq!(it.held_by(3), 8);
-    reorder(&mut it, 10);
+    it.run(20);
     assert_eq!(it.held_by(3), 0);
 }
 
