@@ -20,7 +20,7 @@ pub enum AwaitedEnd {
     Log = 2,
 }
 
-/// The kind of waiters that collect marks, beside the kind of their [`AwaitedEnd`].
+/// The kind of waiters that collect marks or pass them on, beside the kind of their [`AwaitedEnd`].
 const MARKS: u8 = 4;
 
 /// One waiting fetch, shared by the partitions that it watches.
@@ -87,7 +87,7 @@ impl FetchWaiter {
     }
 
     fn kinds(&self) -> u8 {
-        self.awaited as u8 | if matches!(self.wakeup, Wakeup::Marks(_)) { MARKS } else { 0 }
+        self.awaited as u8 | if matches!(self.wakeup, Wakeup::Notify) { 0 } else { MARKS }
     }
 
     /// Returns whether it stays registered.

@@ -70,8 +70,6 @@ pub enum FetchOutcome {
 struct CachedPartition {
     /// Partitions are fetched in the order of this number.
     turn: u64,
-    /// Whether no fetch has used it since it was added.
-    is_new: bool,
     /// Whether the client has to learn of the partition even without records: it has added it, or has seen an error.
     must_respond: bool,
 }
@@ -92,25 +90,40 @@ impl SessionMember {
     }
 }
 
-/// The session of one member.
+/// The session of one member. The default is one that has just been opened.
 #[derive(Debug)]
 pub struct ShareSession {
-    member_id: Arc<str>,
-    /// Lives exactly as long as the session.
-    life: Arc<()>,
-    connection: u64,
     next_epoch: i32,
     partitions: BTreeMap<TopicIdPartition, CachedPartition>,
+    /// The partitions that fetches visit, by their turns, each with whether none has done so yet. All others are idle.
+    active: BTreeMap<u64, (TopicIdPartition, bool)>,
     last_turn: u64,
-    /// Its part of the weight of the cache.
-    weight: usize,
+}
+
+impl Default for ShareSession {
+    fn default() -> Self {
+        Self { next_epoch: 1, partitions: BTreeMap::new(), active: BTreeMap::new(), last_turn: 0 }
+    }
 }
 
 impl ShareSession {
-    /// The member, for as long as this session lasts.
+    /// Admits a further request. The session goes on after [`FINAL_EPOCH`], until it is closed.
+    ///
+    /// # Errors
+    /// If it expects another epoch.
+    pub fn advance(&mut self, epoch: i32) -> Result<(), SessionError> {
+        if epoch == self.next_epoch {
+            self.next_epoch = epoch.checked_add(1).unwrap_or(1);
+        } else if epoch != FINAL_EPOCH {
+            return Err(SessionError::InvalidEpoch);
+        }
+        Ok(())
+    }
+
+    /// The number of partitions, including the idle ones.
     #[must_use]
-    pub fn member(&self) -> SessionMember {
-        SessionMember { id: Arc::clone(&self.member_id), session: Arc::downgrade(&self.life) }
+    pub fn size(&self) -> usize {
+        self.partitions.len()
     }
 
     /// Adds the partitions that a request names, and then removes those that it forgets.
@@ -122,21 +135,35 @@ impl ShareSession {
         // A full response has every partition anyway.
         let must_respond = self.next_epoch > 1;
         for partition in named {
-            self.last_turn += 1;
-            let added = CachedPartition { turn: self.last_turn, is_new: true, must_respond };
-            self.partitions.entry(partition).or_insert(added);
+            self.partitions.entry(partition).or_insert_with(|| {
+                self.last_turn += 1;
+                self.active.insert(self.last_turn, (partition, true));
+                CachedPartition { turn: self.last_turn, must_respond }
+            });
         }
-        for partition in forgotten {
-            self.partitions.remove(&partition);
+        for cached in forgotten.into_iter().filter_map(|partition| self.partitions.remove(&partition)) {
+            self.active.remove(&cached.turn);
         }
     }
 
-    /// Returns the partitions for a fetch, each with whether this is its first one. Those that have gone longest
-    /// without records come first, so that a partition with a backlog does not starve the others.
+    /// Returns the partitions that are not idle, each with whether this is its first fetch. Those that have gone
+    /// longest without records come first, so that a partition with a backlog does not starve the others.
     pub fn begin_fetch(&mut self) -> Vec<(TopicIdPartition, bool)> {
-        let mut partitions: Vec<_> = self.partitions.iter_mut().collect();
-        partitions.sort_unstable_by_key(|(_, cached)| cached.turn);
-        partitions.into_iter().map(|(partition, cached)| (*partition, std::mem::take(&mut cached.is_new))).collect()
+        self.active.values_mut().map(|(partition, is_new)| (*partition, std::mem::take(is_new))).collect()
+    }
+
+    /// Leaves a partition out of further fetches, if the client need not learn of it and `is_idle` agrees. Returns
+    /// whether it does.
+    pub fn begin_idleness(&mut self, partition: TopicIdPartition, is_idle: impl FnOnce() -> bool) -> bool {
+        let cached = self.partitions.get(&partition).filter(|cached| !cached.must_respond && is_idle());
+        cached.and_then(|cached| self.active.remove(&cached.turn)).is_some()
+    }
+
+    /// Gives an idle partition its turn back.
+    pub fn end_idleness(&mut self, partition: TopicIdPartition) {
+        if let Some(cached) = self.partitions.get(&partition) {
+            self.active.entry(cached.turn).or_insert((partition, false));
+        }
     }
 
     /// Notes what a fetch has found, and returns whether an incremental response has to include the partition.
@@ -144,24 +171,43 @@ impl ShareSession {
         let Some(cached) = self.partitions.get_mut(&partition) else { return true };
         if outcome == FetchOutcome::Records {
             self.last_turn += 1;
+            if let Some(active) = self.active.remove(&cached.turn) {
+                self.active.insert(self.last_turn, active);
+            }
             cached.turn = self.last_turn;
         }
         std::mem::replace(&mut cached.must_respond, outcome == FetchOutcome::Failed) || outcome != FetchOutcome::Empty
     }
 }
 
-/// The share sessions of a broker.
-#[derive(Debug, Default)]
-pub struct ShareSessionCache {
-    sessions: BTreeMap<SessionKey, ShareSession>,
+#[derive(Debug)]
+struct CachedSession<S> {
+    session: S,
+    /// Ends with the session, although requests may still hold that.
+    _life: Arc<()>,
+    connection: u64,
+    /// Its part of the weight of the cache.
+    weight: usize,
+}
+
+/// The share sessions of a broker. `S` holds a [`ShareSession`], so that requests need not change the cache.
+#[derive(Debug)]
+pub struct ShareSessionCache<S> {
+    sessions: BTreeMap<SessionKey, CachedSession<S>>,
     /// The sessions of each connection that has opened any, until the connection closes.
     connections: BTreeMap<u64, BTreeSet<SessionKey>>,
     /// The weight of all sessions when they were last [weighed](Self::weigh).
     weight: usize,
 }
 
-impl ShareSessionCache {
-    /// Opens a session without partitions, in the place of the member's earlier one.
+impl<S> Default for ShareSessionCache<S> {
+    fn default() -> Self {
+        Self { sessions: BTreeMap::new(), connections: BTreeMap::new(), weight: 0 }
+    }
+}
+
+impl<S> ShareSessionCache<S> {
+    /// Opens the session that `new` returns, in the place of the member's earlier one.
     ///
     /// # Errors
     /// [`SessionError::LimitReached`] if there are `sessions_max` others.
@@ -170,39 +216,27 @@ impl ShareSessionCache {
         key: &SessionKey,
         connection: u64,
         sessions_max: usize,
-    ) -> Result<&mut ShareSession, SessionError> {
+        new: impl FnOnce(SessionMember) -> S,
+    ) -> Result<&S, SessionError> {
         if !self.close(key) && self.sessions.len() >= sessions_max {
             return Err(SessionError::LimitReached);
         }
         self.connections.entry(connection).or_default().insert(key.clone());
-        let session = ShareSession {
-            member_id: Arc::clone(&key.member_id),
-            life: Arc::new(()),
-            connection,
-            next_epoch: 1,
-            partitions: BTreeMap::new(),
-            last_turn: 0,
-            weight: 0,
-        };
-        Ok(self.sessions.entry(key.clone()).or_insert(session))
+        let life = Arc::new(());
+        let session = new(SessionMember { id: Arc::clone(&key.member_id), session: Arc::downgrade(&life) });
+        let cached = CachedSession { session, _life: life, connection, weight: 0 };
+        Ok(&self.sessions.entry(key.clone()).or_insert(cached).session)
     }
 
-    /// Admits a further request of a session. The session goes on after [`FINAL_EPOCH`], until [`Self::close`] is
-    /// called.
+    /// Finds the session that a request with `epoch` continues.
     ///
     /// # Errors
-    /// If there is no such session, or it expects another epoch.
-    pub fn advance(&mut self, key: &SessionKey, epoch: i32) -> Result<&mut ShareSession, SessionError> {
+    /// If there is no such session, or that is the initial epoch.
+    pub fn find(&self, key: &SessionKey, epoch: i32) -> Result<&S, SessionError> {
         if epoch == INITIAL_EPOCH {
             return Err(SessionError::InvalidEpoch);
         }
-        let session = self.sessions.get_mut(key).ok_or(SessionError::NotFound)?;
-        if epoch == session.next_epoch {
-            session.next_epoch = epoch.checked_add(1).unwrap_or(1);
-        } else if epoch != FINAL_EPOCH {
-            return Err(SessionError::InvalidEpoch);
-        }
-        Ok(session)
+        self.sessions.get(key).map(|cached| &cached.session).ok_or(SessionError::NotFound)
     }
 
     /// Counts the partitions that a session has now. A long group id counts as further ones.
@@ -210,20 +244,20 @@ impl ShareSessionCache {
     /// # Errors
     /// [`SessionError::NoRoom`] if it has grown, and all sessions would have more than `partitions_max`. The caller
     /// must close it.
-    pub fn weigh(&mut self, key: &SessionKey, partitions_max: usize) -> Result<(), SessionError> {
-        let Some(session) = self.sessions.get_mut(key) else { return Ok(()) };
-        let weight = session.partitions.len() + key.group_id.len() / BYTES_PER_PARTITION;
-        let total = self.weight - session.weight + weight;
-        if weight > session.weight.max(FREE_WEIGHT) && total > partitions_max {
+    pub fn weigh(
+        &mut self,
+        key: &SessionKey,
+        size: impl FnOnce(&S) -> usize,
+        partitions_max: usize,
+    ) -> Result<(), SessionError> {
+        let Some(cached) = self.sessions.get_mut(key) else { return Ok(()) };
+        let weight = size(&cached.session) + key.group_id.len() / BYTES_PER_PARTITION;
+        let total = self.weight - cached.weight + weight;
+        if weight > cached.weight.max(FREE_WEIGHT) && total > partitions_max {
             return Err(SessionError::NoRoom);
         }
-        (session.weight, self.weight) = (weight, total);
+        (cached.weight, self.weight) = (weight, total);
         Ok(())
-    }
-
-    /// The session of a member.
-    pub fn get_mut(&mut self, key: &SessionKey) -> Option<&mut ShareSession> {
-        self.sessions.get_mut(key)
     }
 
     /// Ends a session. Returns whether there was one.
@@ -265,9 +299,8 @@ impl ShareSessionCache {
         self.sessions.range(first..).next().is_some_and(|(key, _)| key.group_id == *group_id)
     }
 
-    /// The number of sessions, and of the partitions in all of them.
-    #[must_use]
-    pub fn counts(&self) -> (usize, usize) {
-        (self.sessions.len(), self.sessions.values().map(|session| session.partitions.len()).sum())
+    /// All sessions.
+    pub fn sessions(&self) -> impl ExactSizeIterator<Item = &S> {
+        self.sessions.values().map(|cached| &cached.session)
     }
 }

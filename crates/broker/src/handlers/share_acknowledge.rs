@@ -45,7 +45,7 @@ pub(crate) async fn handle(
 ) -> Answer<ShareAcknowledgeResponse> {
     let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
     let entered = session_key(context, request.group_id, request.member_id).and_then(|key| {
-        let ((), lock_duration) = manager.enter_session(&key, epoch, None, |_| ()).map_err(|it| it.error_code())?;
+        let (_, lock_duration) = manager.continue_session(&key, epoch).map_err(|it| it.error_code())?;
         Ok((key, lock_duration))
     });
     let (key, lock_duration) = match entered {

@@ -13,28 +13,29 @@ use dohle_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
 use dohle_share_partitions::{
-    AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, SessionMember, ShareSession,
-    TopicIdPartition,
+    AcquireLimits, AcquireMode, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey, TopicIdPartition,
 };
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::share_acknowledge::{
     BatchesByPartition, TopicChecks, acknowledge, batch, current_leader, may_use_group, milliseconds, session_key,
 };
 use super::{Answer, NotHandled, RequestContext, decode, finish, response_writer};
 use crate::accounting::metering::Meter;
+use crate::authorization::access::Access;
 use crate::request::context::ClientListener;
 use crate::request::leader_hints::LeaderHints;
 use crate::sharing::budget::NO_ROOM;
-use crate::sharing::fetch::{Fetched, ShareFetch, ShareFetchLimits};
+use crate::sharing::fetch::{Fetched, Findings, ShareFetch, ShareFetchLimits};
 use crate::sharing::partition::{PendingAcknowledgement, Refusal};
 use crate::sharing::response::{PartitionResponse, ShareFetchResult};
+use crate::sharing::session::{Session, SessionFetch};
 use crate::state::BrokerState;
 
 /// The supported versions.
 pub(crate) const VERSIONS: VersionRange = VersionRange::new(1, 2);
 
-/// The most partitions that a request may name or forget. Sessions change under a lock that all share groups need.
+/// The most partitions that a request may name or forget. New ones are opened under a lock that all groups need.
 const REQUEST_PARTITIONS_MAX: usize = 100_000;
 /// A session with more partitions that do not exist is closed, or its client could add further ones without end.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
@@ -72,42 +73,45 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
     }
     // A client that has gone, or has sent another request, does not wait for records.
     let interrupted = context.connection.next_frame();
-    let use_session = |session: &mut ShareSession| (session.member(), update(session, &request));
-    let ((member, partitions), lock_duration) =
-        match manager.enter_session(&key, epoch, Some(context.connection), use_session) {
-            Ok(entered) => entered,
-            Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
-                if error == SessionError::NoRoom {
-                    // Clients do not send them again, and the end of the session would release their records.
-                    drop(acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack));
-                    manager.close_session(&key);
-                }
-                // Clients ask again at once, so they wait here until that may succeed.
-                let manager = manager.clone();
-                let refused = async move {
-                    tokio::select! {
-                        biased;
-                        () = interrupted => {}
-                        // Without room, its own session has just ended.
-                        () = manager.session_ended(), if error == SessionError::LimitReached => {}
-                        () = sleep_until(limits.deadline) => {}
-                    }
-                    refusal(error.error_code())
-                };
-                return Ok(finish(context, ApiKey::ShareFetch, Answer::Later(Box::pin(refused))));
+    let (session, lock_duration) = match enter_session(context, &key, &request) {
+        Ok(entered) => entered,
+        Err(error @ (SessionError::LimitReached | SessionError::NoRoom)) => {
+            if error == SessionError::NoRoom {
+                // Clients do not send them again, and the end of the session would release their records.
+                drop(acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack));
+                manager.close_session(&key);
             }
-            Err(error) => return Err(error.error_code()),
-        };
+            // Clients ask again at once, so they wait here until that may succeed.
+            let manager = manager.clone();
+            let refused = async move {
+                tokio::select! {
+                    biased;
+                    () = interrupted => {}
+                    // Without room, its own session has just ended.
+                    () = manager.session_ended(), if error == SessionError::LimitReached => {}
+                    () = sleep_until(limits.deadline) => {}
+                }
+                refusal(error.error_code())
+            };
+            return Ok(finish(context, ApiKey::ShareFetch, Answer::Later(Box::pin(refused))));
+        }
+        Err(error) => return Err(error.error_code()),
+    };
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
-    let (place, deadline) = (context.broker.fetch_sessions.waiting_room.enter(partitions.len()), limits.deadline);
-    let (mut fetch, mut results) = start_fetch(context, &mut checks, (&key, member), limits, partitions);
+    let (mut session, mut partitions) = session.begin_fetch(context.access.as_ref().map(Access::rights));
+    if epoch == FINAL_EPOCH {
+        (partitions, session.idle_count) = (Vec::new(), 0);
+    }
+    let place = context.broker.fetch_sessions.waiting_room.enter(partitions.len() + session.idle_count);
+    let (mut fetch, mut results) = start_fetch(context, &mut checks, (&key, session.clone()), limits, partitions);
     if place.is_none() {
         fetch.forgo_waiting();
     }
     let is_short = place.is_none() || results.iter().any(|(_, fetched)| matches!(fetched, Fetched::Failed(NO_ROOM)));
     // The client would ask again at once.
-    let pause = is_short.then(|| (context.connection.next_frame(), deadline.min(Instant::now() + NO_ROOM_DELAY)));
+    let pause =
+        is_short.then(|| (context.connection.next_frame(), limits.deadline.min(Instant::now() + NO_ROOM_DELAY)));
     let unknown = results.iter().filter(|(_, fetched)| {
         matches!(fetched, Fetched::Failed(ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition))
     });
@@ -125,14 +129,15 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         correlation_id: context.header.correlation_id,
         meter: context.meter.clone(),
         key,
+        session,
         is_incremental: epoch != INITIAL_EPOCH,
         lock_duration,
     };
     Ok(Outcome::Later(Box::pin(async move {
-        let (fetched, quota_delay) = fetch.run(interrupted).await;
-        let pause = pause.filter(|_| !fetched.iter().any(|(_, fetched)| matches!(fetched, Fetched::Records(..))));
-        results.extend(fetched);
-        let response = pending.respond(results, acknowledged, quota_delay).await;
+        let mut findings = fetch.run(interrupted).await;
+        let pause = pause.filter(|_| !findings.fetched.iter().any(|(_, it)| matches!(it, Fetched::Records(..))));
+        findings.fetched.extend(results);
+        let response = pending.respond(findings, acknowledged).await;
         drop(place);
         if let Some((interrupted, until)) = pause {
             let _ = timeout_at(until, interrupted).await;
@@ -182,9 +187,17 @@ fn take_acknowledgements(request: &mut ShareFetchRequest) -> BatchesByPartition 
     batches
 }
 
-/// Applies a request to its session. Returns the partitions to fetch, each with whether it is new to the session.
-fn update(session: &mut ShareSession, request: &ShareFetchRequest) -> Vec<(TopicIdPartition, bool)> {
-    let epoch = request.share_session_epoch;
+/// Applies a request to its session. Also returns the duration of the group's locks.
+fn enter_session(
+    context: &RequestContext<'_>,
+    key: &SessionKey,
+    request: &ShareFetchRequest,
+) -> Result<(Arc<Session>, Duration), SessionError> {
+    let (manager, epoch) = (&context.broker.share_partitions, request.share_session_epoch);
+    let (session, lock_duration) = match epoch {
+        INITIAL_EPOCH => manager.open_session(key, context.connection)?,
+        _ => manager.continue_session(key, epoch)?,
+    };
     let named = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (TopicId(topic.topic_id), PartitionIndex(partition.partition_index)))
     });
@@ -194,19 +207,25 @@ fn update(session: &mut ShareSession, request: &ShareFetchRequest) -> Vec<(Topic
         .iter()
         .filter(|_| epoch != INITIAL_EPOCH)
         .flat_map(|topic| topic.partitions.iter().map(|index| (TopicId(topic.topic_id), PartitionIndex(*index))));
-    session.update(named, forgotten);
-    if epoch == FINAL_EPOCH { Vec::new() } else { session.begin_fetch() }
+    // A final request frees its session in any case, and its acknowledgements should count.
+    if epoch != FINAL_EPOCH && (session.update(named, forgotten) || epoch == INITIAL_EPOCH) {
+        manager.weigh_session(key)?;
+    }
+    Ok((session, lock_duration))
 }
 
 /// Returns the fetch for the partitions that can be served, and the errors of the others.
 fn start_fetch(
     context: &RequestContext<'_>,
     checks: &mut TopicChecks<'_>,
-    (key, member): (&SessionKey, SessionMember),
+    (key, mut session): (&SessionKey, SessionFetch),
     limits: ShareFetchLimits,
     mut partitions: Vec<(TopicIdPartition, bool)>,
 ) -> (ShareFetch, Vec<(TopicIdPartition, Fetched)>) {
     let wants_records = limits.records.max_records > 0 && limits.max_bytes > 0;
+    if !wants_records {
+        session.idle_count = 0;
+    }
     let mut failed = Vec::new();
     partitions.retain(|(id, _)| {
         // Checked each time: any connection may continue any session, and the ACLs may have changed.
@@ -221,7 +240,7 @@ fn start_fetch(
             Err(error) => failed.push((id, Fetched::Failed(error))),
         }
     }
-    (ShareFetch::new(member, limits, context.meter.clone(), shares), failed)
+    (ShareFetch::new(session, limits, context.meter.clone(), shares), failed)
 }
 
 /// Everything needed to respond.
@@ -232,6 +251,7 @@ struct PendingResponse {
     correlation_id: i32,
     meter: Meter,
     key: SessionKey,
+    session: SessionFetch,
     /// Whether the response leaves out the partitions without news.
     is_incremental: bool,
     lock_duration: Duration,
@@ -252,7 +272,7 @@ impl PendingResponse {
             }
             results
         });
-        if let Ok(results) = timeout(self.lock_duration / 4, &mut results).await {
+        if let Some(results) = self.session.timeout(self.lock_duration / 4, &mut results).await {
             return results;
         }
         for (id, fetched) in fetched {
@@ -266,12 +286,12 @@ impl PendingResponse {
 
     async fn respond(
         self,
-        mut fetched: Vec<(TopicIdPartition, Fetched)>,
+        findings: Findings,
         acknowledged: Vec<(TopicIdPartition, PendingAcknowledgement)>,
-        quota_delay: Duration,
     ) -> Response {
+        let Findings { mut fetched, quiet, quota_delay } = findings;
         let refusals = self.confirm(&mut fetched, acknowledged).await;
-        self.broker.share_partitions.with_session(&self.key, |session| {
+        self.session.end(&quiet, |session| {
             fetched.retain(|(id, fetched)| session.end_fetch(*id, fetched.outcome()) || !self.is_incremental);
         });
         let mut partitions: BTreeMap<_, PartitionResponse> =

@@ -11,10 +11,11 @@ use std::time::Duration;
 use dohle_log::{BatchQuery, ListedBatch, LogSlice, ReadError, Waiting};
 use dohle_protocol::ErrorCode;
 use dohle_replication::{Fetcher, Partition, TopicCount};
-use dohle_share_partitions::{AcquireLimits, AcquiredRecords, FetchOutcome, LogBatch, SessionMember, TopicIdPartition};
+use dohle_share_partitions::{AcquireLimits, AcquiredRecords, FetchOutcome, LogBatch, TopicIdPartition};
 use tokio::time::{Instant, sleep_until};
 
 use super::partition::{Acquirable, Availability, Claim, SharePartition, error_code};
+use super::session::SessionFetch;
 use super::waiters::Waiter;
 use crate::accounting::metering::Meter;
 
@@ -60,6 +61,23 @@ struct Target {
     fetched: Option<Fetched>,
     /// Whether its disk has not answered in time.
     is_skipped: bool,
+    /// Whether the last look has found nothing to acquire, so that it may become idle.
+    is_quiet: bool,
+}
+
+impl Target {
+    fn new(share: Arc<SharePartition>) -> Self {
+        Self { share, fetched: None, is_skipped: false, is_quiet: false }
+    }
+}
+
+/// What a fetch has found in all of its partitions.
+pub(crate) struct Findings {
+    pub(crate) fetched: Vec<(TopicIdPartition, Fetched)>,
+    /// The share partitions that may become idle.
+    pub(crate) quiet: Vec<Arc<SharePartition>>,
+    /// The delay that the client's quota demands, which is zero if there are records.
+    pub(crate) quota_delay: Duration,
 }
 
 /// What follows a look at all partitions, in ascending order of urgency.
@@ -73,9 +91,11 @@ enum Step {
 
 /// A request in progress.
 pub(crate) struct ShareFetch {
-    member: SessionMember,
+    session: SessionFetch,
     limits: ShareFetchLimits,
     targets: Vec<Target>,
+    /// The number of the targets and of the idle partitions, which become targets when they are marked.
+    partition_count: usize,
     waiter: Arc<Waiter>,
     /// The number of targets, from the first on, that may wake this request.
     visited: usize,
@@ -93,17 +113,18 @@ type Listing = (LogSlice, Vec<ListedBatch>);
 
 impl ShareFetch {
     pub(crate) fn new(
-        member: SessionMember,
+        session: SessionFetch,
         limits: ShareFetchLimits,
         meter: Meter,
         shares: Vec<Arc<SharePartition>>,
     ) -> Self {
-        let targets = shares.into_iter().map(|share| Target { share, fetched: None, is_skipped: false }).collect();
+        let partition_count = shares.len() + session.idle_count;
         let waiter = Waiter::new(limits.min_bytes > 1);
         Self {
-            member,
+            session,
             limits,
-            targets,
+            targets: shares.into_iter().map(Target::new).collect(),
+            partition_count,
             waiter,
             visited: 0,
             meter,
@@ -119,13 +140,11 @@ impl ShareFetch {
     }
 
     /// Acquires records, and waits for them until the deadline. `interrupted` ends the wait early, without records.
-    /// Also returns the delay that the client's quota demands, which is zero if there are records.
-    pub(crate) async fn run(
-        mut self,
-        interrupted: impl Future<Output = ()>,
-    ) -> (Vec<(TopicIdPartition, Fetched)>, Duration) {
+    pub(crate) async fn run(mut self, interrupted: impl Future<Output = ()>) -> Findings {
         let mut interrupted = pin!(interrupted);
-        while !self.targets.is_empty() && self.member.id().is_some() {
+        while self.partition_count > 0 && self.session.member().id().is_some() {
+            let Some(marked) = self.session.take_marked(&self.waiter) else { break };
+            self.targets.extend(marked.into_iter().map(Target::new));
             let is_late = Instant::now() >= self.limits.deadline;
             let step = if is_late || self.has_enough() { self.acquire().await } else { Step::Wait };
             if is_late || step == Step::Respond || !self.quota_delay.is_zero() {
@@ -143,27 +162,29 @@ impl ShareFetch {
             }
         }
         self.leave();
-        let result = |Target { share, fetched, .. }| {
-            let log = SharePartition::log(&share);
+        let fetched = Vec::with_capacity(self.targets.len());
+        let mut findings = Findings { fetched, quiet: Vec::new(), quota_delay: self.quota_delay };
+        for Target { share, fetched, is_quiet, .. } in self.targets.drain(..) {
             if let Some(Fetched::Records(_, slice)) = &fetched {
-                log.traffic().add(TopicCount::BytesOut, slice.size_bytes);
+                share.log().traffic().add(TopicCount::BytesOut, slice.size_bytes);
+                findings.quota_delay = Duration::ZERO;
             }
-            Some(((log.topic_id(), log.index()), fetched?))
-        };
-        let has_records = self.targets.iter().any(|target| matches!(target.fetched, Some(Fetched::Records(..))));
-        let delay = if has_records { Duration::ZERO } else { self.quota_delay };
-        (std::mem::take(&mut self.targets).into_iter().filter_map(result).collect(), delay)
+            findings.fetched.extend(fetched.map(|fetched| (share.id(), fetched)));
+            findings.quiet.extend(is_quiet.then_some(share));
+        }
+        findings
     }
 
     /// Passes on the records for which this request was woken.
     fn leave(&mut self) {
+        self.session.leave(&self.waiter);
         for target in self.targets.iter().take(std::mem::take(&mut self.visited)) {
             target.share.leave(&self.waiter);
         }
     }
 
     fn partition_max_bytes(&self) -> usize {
-        (self.limits.max_bytes / self.targets.len()).max(1)
+        (self.limits.max_bytes / self.partition_count).max(1)
     }
 
     /// Whether the records to acquire may amount to `min_bytes`, or the client has to learn of something else.
@@ -212,6 +233,12 @@ impl ShareFetch {
                 (self.may_await_lease, step) = (false, step.max(Step::LookAgain));
                 availability = self.claim(index, &limits);
             }
+            self.targets[index].is_quiet = match availability {
+                Availability::Empty => true,
+                // A request for no bytes waits for a full partition, and would take an idle one for empty.
+                Availability::Full => self.limits.min_bytes > 0,
+                _ => false,
+            };
             let fetched = match availability {
                 Availability::Loading | Availability::Verifying(..) => {
                     is_loading = true;
@@ -239,7 +266,8 @@ impl ShareFetch {
             }
             self.targets[index].fetched = fetched;
         }
-        let has_asked = || self.targets.iter().any(|target| matches!(target.fetched, Some(Fetched::Nothing)));
+        let is_empty = |target: &Target| matches!(target.fetched, Some(Fetched::Nothing));
+        let has_asked = || self.targets.len() < self.partition_count || self.targets.iter().any(is_empty);
         if step == Step::Wait && self.limits.min_bytes == 0 && !is_loading && has_asked() {
             Step::Respond
         } else {
@@ -329,7 +357,8 @@ impl ShareFetch {
             is_aborted,
             has_data,
         };
-        let (acquired, is_alone) = claim.acquire(&self.member, limits, &listed.iter().map(batch).collect::<Vec<_>>());
+        let batches: Vec<_> = listed.iter().map(batch).collect();
+        let (acquired, is_alone) = claim.acquire(self.session.member(), limits, &batches);
         self.has_last_delivery = is_alone;
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return Fetched::Nothing };
         let position_of = |offset| listed.partition_point(|batch| batch.base_offset <= offset).saturating_sub(1);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::coordination::share_state::LEASE;
 
 /// How often a window is verified that is asked for records all the time, and has none.
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long after the start of a verification fetches wait for it, before they turn to their other partitions.
 const WAIT_MIN: Duration = Duration::from_millis(250);

@@ -12,10 +12,12 @@ pub(crate) mod fetch;
 mod lease;
 pub(crate) mod partition;
 pub(crate) mod response;
+pub(crate) mod session;
 mod turns;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,17 +31,18 @@ use dohle_protocol::ErrorCode;
 use dohle_replication::Partition;
 use dohle_seams::Environment;
 use dohle_share_partitions::{
-    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, FINAL_EPOCH, INITIAL_EPOCH, SessionError, SessionKey,
-    Settings, ShareSession, ShareSessionCache, TopicIdPartition,
+    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, SessionError, SessionKey, Settings, ShareSessionCache,
+    TopicIdPartition,
 };
 use futures_util::future::join_all;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::budget::{NO_ROOM, ShareBudget};
 use self::dead_letters::DeadLetterQueue;
 use self::partition::{GroupSettings, PendingAcknowledgement, Refusal, Services, SharePartition};
+use self::session::Session;
 use self::turns::Turns;
 use crate::coordination::share_state::ShareStatePersister;
 
@@ -100,6 +103,15 @@ struct Group {
 }
 
 impl Group {
+    /// The share partition, if requests may use it. With `verifies`, it starts checking its stored state.
+    fn current(&self, id: TopicIdPartition, verifies: bool) -> Option<Arc<SharePartition>> {
+        let share = self.partitions.get(&id).filter(|share| share.is_current())?;
+        if verifies {
+            share.verify();
+        }
+        Some(Arc::clone(share))
+    }
+
     /// Closes and drops the share partitions for which `is_obsolete` is true.
     fn drop_partitions(&mut self, is_obsolete: impl Fn(&SharePartition) -> bool) {
         self.partitions.extract_if(.., |_, share| is_obsolete(share)).for_each(|(_, share)| share.close());
@@ -112,10 +124,10 @@ impl Drop for Group {
     }
 }
 
-/// Locked before the state of a share partition, never after it.
+/// Locked before a session or a share partition, never after one. Requests only read it, unless they add or remove one.
 #[derive(Debug, Default)]
 struct Registry {
-    sessions: ShareSessionCache,
+    sessions: ShareSessionCache<Arc<Session>>,
     groups: BTreeMap<Arc<str>, Group>,
     turns: Turns,
 }
@@ -144,7 +156,7 @@ struct Shared {
     effective: Arc<ArcSwap<ServerConfig>>,
     image: Arc<ArcSwap<Image>>,
     services: Arc<Services>,
-    registry: Mutex<Registry>,
+    registry: RwLock<Registry>,
     /// Notified once for each session that ends.
     session_ended: Notify,
 }
@@ -162,7 +174,7 @@ struct ConnectionSessions {
 impl Drop for ConnectionSessions {
     fn drop(&mut self) {
         let Some(manager) = self.shared.upgrade().map(SharePartitionManager) else { return };
-        let mut registry = manager.0.registry.lock();
+        let mut registry = manager.0.registry.write();
         for key in registry.sessions.close_connection(self.connection) {
             manager.release(&mut registry, &key);
         }
@@ -172,10 +184,10 @@ impl Drop for ConnectionSessions {
 impl SharePartitionManager {
     pub(crate) fn new(options: SharePartitionManagerOptions) -> Self {
         let SharePartitionManagerOptions { effective, image, environment, persister, dead_letters } = options;
-        let (acknowledged, budget) = (Mutex::default(), effective.load().memory_budget().map(ShareBudget::new));
+        let (acknowledged, budget) = (Default::default(), effective.load().memory_budget().map(ShareBudget::new));
         let services =
             Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged, budget });
-        Self(Arc::new(Shared { effective, image, services, registry: Mutex::default(), session_ended: Notify::new() }))
+        Self(Arc::new(Shared { effective, image, services, registry: RwLock::default(), session_ended: Notify::new() }))
     }
 
     fn settings_of(&self, group_id: &str) -> GroupSettings {
@@ -199,52 +211,55 @@ impl SharePartitionManager {
         }
     }
 
-    /// Admits a request with `epoch` to its session, and lets `use_session` work on that. With `opener`, the initial
-    /// epoch opens a session that ends with this connection. Also returns the duration of the group's locks.
+    /// Opens a session that ends with its connection. Also returns the duration of the group's locks.
     ///
     /// # Errors
-    /// If the request does not fit the session, or there is no room for a new one. After [`SessionError::NoRoom`], the
-    /// caller must close the session, and can apply the acknowledgements of the request before that.
-    pub(crate) fn enter_session<T>(
+    /// If the broker has too many sessions.
+    pub(crate) fn open_session(
         &self,
         key: &SessionKey,
-        epoch: i32,
-        opener: Option<&Connection>,
-        use_session: impl FnOnce(&mut ShareSession) -> T,
-    ) -> Result<(T, Duration), SessionError> {
-        let registry = &mut *self.0.registry.lock();
-        let sessions = &mut registry.sessions;
-        let result = match opener.filter(|_| epoch == INITIAL_EPOCH) {
-            Some(connection) => {
-                let is_known = sessions.knows_connection(connection.id());
-                let sessions_max = usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
-                let result = use_session(sessions.open(key, connection.id(), sessions_max)?);
-                if !is_known {
-                    connection
-                        .keep(ConnectionSessions { shared: Arc::downgrade(&self.0), connection: connection.id() });
-                }
-                result
-            }
-            None => use_session(sessions.advance(key, epoch)?),
-        };
-        // A final request frees its session in any case, and its acknowledgements should count.
-        if let Some(budget) = self.0.services.budget.as_ref().filter(|_| epoch != FINAL_EPOCH)
-            && let Err(error) = sessions.weigh(key, budget.entries_max)
-        {
-            budget.warn("sessions with further partitions are refused", "use fewer members or partitions");
-            return Err(error);
+        connection: &Connection,
+    ) -> Result<(Arc<Session>, Duration), SessionError> {
+        let Registry { sessions, groups, .. } = &mut *self.0.registry.write();
+        let is_known = sessions.knows_connection(connection.id());
+        let sessions_max = usize::try_from(self.0.effective.load().group_share_max_share_sessions).unwrap_or(0);
+        let session = sessions.open(key, connection.id(), sessions_max, Session::new)?;
+        if !is_known {
+            connection.keep(ConnectionSessions { shared: Arc::downgrade(&self.0), connection: connection.id() });
         }
         let new_group =
             || Group { settings: self.settings_of(&key.group_id), partitions: BTreeMap::new(), is_retiring: false };
-        let group = registry.groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
-        Ok((result, group.settings.window.lock_duration))
+        let group = groups.entry(Arc::clone(&key.group_id)).or_insert_with(new_group);
+        Ok((Arc::clone(session), group.settings.window.lock_duration))
     }
 
-    /// Lets `use_session` work on a session, if it still exists.
-    pub(crate) fn with_session(&self, key: &SessionKey, use_session: impl FnOnce(&mut ShareSession)) {
-        if let Some(session) = self.0.registry.lock().sessions.get_mut(key) {
-            use_session(session);
-        }
+    /// Admits a further request to its session. Also returns the duration of the group's locks.
+    ///
+    /// # Errors
+    /// If there is no such session, or it expects another epoch.
+    pub(crate) fn continue_session(
+        &self,
+        key: &SessionKey,
+        epoch: i32,
+    ) -> Result<(Arc<Session>, Duration), SessionError> {
+        let registry = self.0.registry.read();
+        let session = Arc::clone(registry.sessions.find(key, epoch)?);
+        let settings = registry.groups.get(&key.group_id).ok_or(SessionError::NotFound)?.settings;
+        drop(registry);
+        session.advance(epoch)?;
+        Ok((session, settings.window.lock_duration))
+    }
+
+    /// Counts the partitions that a session has now against a limited memory.
+    ///
+    /// # Errors
+    /// [`SessionError::NoRoom`]. The caller must close the session, and can apply acknowledgements before that.
+    pub(crate) fn weigh_session(&self, key: &SessionKey) -> Result<(), SessionError> {
+        let Some(budget) = &self.0.services.budget else { return Ok(()) };
+        let weighed = self.0.registry.write().sessions.weigh(key, |session| session.size(), budget.entries_max);
+        weighed.inspect_err(|_| {
+            budget.warn("sessions with further partitions are refused", "use fewer members or partitions");
+        })
     }
 
     /// Waits until a session has ended, so that there may be room for another one.
@@ -254,7 +269,7 @@ impl SharePartitionManager {
 
     /// Ends a session, and releases the records of its member.
     pub(crate) fn close_session(&self, key: &SessionKey) {
-        let mut registry = self.0.registry.lock();
+        let mut registry = self.0.registry.write();
         if registry.sessions.close(key) {
             self.release(&mut registry, key);
         }
@@ -272,7 +287,7 @@ impl SharePartitionManager {
         }
         let (shared, group_id) = (Arc::downgrade(&self.0), Arc::clone(&key.group_id));
         self.0.services.spawn(async move {
-            while let Some(unsettled) = shared.upgrade().and_then(|shared| shared.registry.lock().retire(&group_id)) {
+            while let Some(unsettled) = shared.upgrade().and_then(|shared| shared.registry.write().retire(&group_id)) {
                 if unsettled.has_pauses() {
                     sleep(RETIRED_CHECK_INTERVAL).await;
                 } else {
@@ -291,16 +306,20 @@ impl SharePartitionManager {
         partitions: &[(TopicIdPartition, bool)],
         find_log: impl Fn(TopicIdPartition) -> Result<Arc<Partition>, ErrorCode>,
     ) -> Vec<Result<Arc<SharePartition>, ErrorCode>> {
-        let Registry { sessions, groups, turns } = &mut *self.0.registry.lock();
+        let loaded =
+            self.0.registry.read().groups.get(group_id).and_then(|group| {
+                partitions.iter().map(|&(id, verifies)| group.current(id, verifies).map(Ok)).collect()
+            });
+        if let Some(loaded) = loaded {
+            return loaded;
+        }
+        let Registry { sessions, groups, turns } = &mut *self.0.registry.write();
         // Another connection may have closed the session by now. Nobody would drop a new share partition then.
         let Some(group) = groups.get_mut(group_id).filter(|_| sessions.has_group(group_id)) else { return Vec::new() };
         let (settings, services) = (group.settings, &self.0.services);
         let find = |&(id, verifies): &(TopicIdPartition, bool)| {
-            if let Some(share) = group.partitions.get(&id).filter(|share| share.is_current()) {
-                if verifies {
-                    share.verify();
-                }
-                return Ok(Arc::clone(share));
+            if let Some(share) = group.current(id, verifies) {
+                return Ok(share);
             }
             if let Some(obsolete) = group.partitions.remove(&id) {
                 obsolete.close();
@@ -346,12 +365,12 @@ impl SharePartitionManager {
     }
 
     fn find(&self, key: &SessionKey, id: TopicIdPartition) -> Option<Arc<SharePartition>> {
-        self.0.registry.lock().groups.get(&key.group_id)?.partitions.get(&id).cloned()
+        self.0.registry.read().groups.get(&key.group_id)?.partitions.get(&id).cloned()
     }
 
     /// Follows a change of the metadata, once the replicas have their new roles and requests see the image.
     pub(crate) fn metadata_applied(&self, delta: &Delta) {
-        let Registry { sessions, groups, .. } = &mut *self.0.registry.lock();
+        let Registry { sessions, groups, .. } = &mut *self.0.registry.write();
         if groups.is_empty() {
             return;
         }
@@ -376,7 +395,7 @@ impl SharePartitionManager {
     }
 
     fn all_partitions(&self) -> Vec<Arc<SharePartition>> {
-        self.0.registry.lock().groups.values().flat_map(|group| group.partitions.values().cloned()).collect()
+        self.0.registry.read().groups.values().flat_map(|group| group.partitions.values().cloned()).collect()
     }
 
     /// Waits briefly for the running writes, and drops all share partitions. The listeners must be closed, and the
@@ -386,7 +405,7 @@ impl SharePartitionManager {
         if timeout(SHUTDOWN_WAIT_MAX, join_all(shares.iter().map(|share| share.settled()))).await.is_err() {
             tracing::info!("shutting down before the state of all share partitions is written");
         }
-        self.0.registry.lock().groups.clear();
+        self.0.registry.write().groups.clear();
     }
 
     /// One entry for each share partition that is loaded.
@@ -396,12 +415,13 @@ impl SharePartitionManager {
 
     /// The number of share sessions, and of the partitions in them.
     pub(crate) fn session_counts(&self) -> (usize, usize) {
-        self.0.registry.lock().sessions.counts()
+        let cache = &self.0.registry.read().sessions;
+        (cache.sessions().len(), cache.sessions().map(|session| session.size()).sum())
     }
 
     /// The acknowledgements that have succeeded.
     pub(crate) fn acknowledgement_counts(&self) -> AcknowledgementCounts {
-        let counts = *self.0.services.acknowledged.lock();
+        let counts = self.0.services.acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
         AcknowledgementCounts {
             accepted: counts[AcknowledgeType::Accept as usize],
             released: counts[AcknowledgeType::Release as usize],

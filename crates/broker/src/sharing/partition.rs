@@ -4,12 +4,13 @@
 //! share partition for its read instead, so that others do not read the same records in vain.
 
 mod loading;
+mod marking;
 mod unloading;
 mod verifying;
 mod writing;
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
 use std::time::Duration;
@@ -23,7 +24,7 @@ use dohle_seams::workers::rescuable;
 use dohle_share_coordinator::SharePartitionKey;
 use dohle_share_partitions::{
     AcknowledgeError, Acknowledgements, AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan, LogBatch,
-    SessionMember, Settings, Window,
+    SessionMember, Settings, TopicIdPartition, Window,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -46,7 +47,7 @@ pub(super) struct Services {
     /// The moment from which windows count their time.
     pub(super) origin: Instant,
     /// The acknowledged offsets, by the code of their type.
-    pub(super) acknowledged: Mutex<[u64; 5]>,
+    pub(super) acknowledged: [AtomicU64; 5],
     /// `None` unless the memory of the node is limited.
     pub(super) budget: Option<ShareBudget>,
 }
@@ -57,8 +58,8 @@ impl Services {
     }
 
     fn count_acknowledged(&self, counts: [u64; 5]) {
-        for (total, count) in self.acknowledged.lock().iter_mut().zip(counts) {
-            *total = total.saturating_add(count);
+        for (total, count) in self.acknowledged.iter().zip(counts).filter(|(_, count)| *count > 0) {
+            let _ = total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(it.saturating_add(count)));
         }
     }
 }
@@ -237,8 +238,8 @@ impl Drop for SharePartition {
 /// Tells a share partition that its log has changed.
 struct LogWatcher {
     share: Weak<SharePartition>,
-    /// Whether any fetch waits. Without one, an append pays only for reading this. Changes under the lock of the
-    /// state.
+    /// Whether any fetch or session waits. Without one, an append pays only for reading this. Changes under the lock
+    /// of the state.
     is_awaited: AtomicBool,
 }
 
@@ -251,7 +252,10 @@ impl Wake for LogWatcher {
         if self.is_awaited.load(Ordering::SeqCst)
             && let Some(share) = self.share.upgrade()
         {
-            share.wake_next(&mut share.state.lock());
+            let state = &mut *share.state.lock();
+            // Also without records: the leadership may have ended, which the log must not be asked here.
+            share.mark(state);
+            share.wake_next(state);
         }
     }
 }
@@ -320,6 +324,10 @@ impl SharePartition {
         Ok(share)
     }
 
+    pub(super) fn id(&self) -> TopicIdPartition {
+        (self.key.topic_id(), self.key.partition())
+    }
+
     pub(crate) fn log(&self) -> &Arc<Partition> {
         &self.log
     }
@@ -349,6 +357,7 @@ impl SharePartition {
         let state = &mut *self.state.lock();
         state.phase = phase;
         state.abort_tasks();
+        self.mark(state);
         state.waiters.wake_all();
         self.renewed.notify_waiters();
         self.settled.notify_waiters();
@@ -415,13 +424,19 @@ impl SharePartition {
         AcquireLimits { mode: AcquireMode::RecordLimit, max_records: limits.max_records.min(room), ..*limits }
     }
 
-    /// Wakes a waiting fetch if it could acquire records.
+    /// Whether the log has records that the window would deliver.
+    fn has_records(&self, state: &State) -> bool {
+        let (next, end) = (state.window.next_fetch_offset(&state.settings.window), self.log_end(state));
+        next.is_some_and(|next| next < end && state.empty_range != Some((next, end)))
+    }
+
+    /// If there are records to acquire, marks the partition and wakes a waiting fetch.
     fn wake_next(&self, state: &mut State) {
-        if state.waiters.is_empty() || state.is_claimed || state.phase != Phase::Active {
+        if state.waiters.is_empty() || state.phase != Phase::Active || !self.has_records(state) {
             return;
         }
-        let (next, end) = (state.window.next_fetch_offset(&state.settings.window), self.log_end(state));
-        if next.is_some_and(|next| next < end && state.empty_range != Some((next, end))) {
+        self.mark(state);
+        if !state.is_claimed {
             state.waiters.wake_next();
         }
     }
@@ -472,6 +487,7 @@ impl SharePartition {
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
         if plan.is_some_and(|plan| plan.fetch_offset < log_start_offset) {
             state.window.advance_to_log_start(log_start_offset);
+            self.mark(&mut state);
             plan = state.window.plan_fetch(limits, &settings);
         }
         let Some(plan) = plan else { return Availability::Full };
@@ -492,6 +508,10 @@ impl SharePartition {
         if state.waiters.leave(waiter) {
             self.wake_next(&mut state);
         }
+        self.stop_watching_if_unawaited(&state);
+    }
+
+    fn stop_watching_if_unawaited(&self, state: &State) {
         if state.waiters.is_empty() {
             self.watcher.is_awaited.store(false, Ordering::Release);
         }

@@ -1,13 +1,18 @@
 //! The fetches that wait for one share partition.
 //!
 //! A record goes to one member, so only the fetch that has waited longest is woken. The next one is woken when that
-//! fetch has looked at the partition or has left, if records remain.
+//! fetch has looked at the partition or has left, if records remain. A fetch in whose session the partition is idle
+//! takes its place among them only when the partition has news.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dohle_share_partitions::TopicIdPartition;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::partition::SharePartition;
 
 static NEXT_TICKET: AtomicU64 = AtomicU64::new(0);
 
@@ -19,12 +24,14 @@ pub(super) struct Waiter {
     /// then.
     is_selective: bool,
     notify: Notify,
+    /// The share partitions that have made it wait for them with a mark.
+    joined: Mutex<Vec<Arc<SharePartition>>>,
 }
 
 impl Waiter {
     pub(super) fn new(is_selective: bool) -> Arc<Self> {
         let ticket = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
-        Arc::new(Self { ticket, is_selective, notify: Notify::new() })
+        Arc::new(Self { ticket, is_selective, notify: Notify::new(), joined: Mutex::default() })
     }
 
     /// Waits until a partition has woken this fetch since the last call.
@@ -38,8 +45,44 @@ impl Waiter {
     }
 }
 
+/// One session, shared by the share partitions that are idle in it.
+#[derive(Debug)]
+pub(super) struct Marks {
+    ticket: u64,
+    state: Mutex<MarksState>,
+}
+
+#[derive(Debug, Default)]
+struct MarksState {
+    marked: Vec<TopicIdPartition>,
+    waiter: Option<Arc<Waiter>>,
+}
+
+impl Marks {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self { ticket: NEXT_TICKET.fetch_add(1, Ordering::Relaxed), state: Mutex::default() })
+    }
+
+    pub(super) fn take(&self) -> Vec<TopicIdPartition> {
+        std::mem::take(&mut self.state.lock().marked)
+    }
+
+    /// Makes a fetch wait for the partitions that are marked from now on.
+    pub(super) fn attach(&self, waiter: &Arc<Waiter>) {
+        self.state.lock().waiter = Some(Arc::clone(waiter));
+    }
+
+    /// Reverses [`Self::attach`], and returns the share partitions that the fetch has to leave.
+    pub(super) fn detach(&self, waiter: &Waiter) -> Vec<Arc<SharePartition>> {
+        self.state.lock().waiter.take_if(|attached| attached.ticket == waiter.ticket);
+        std::mem::take(&mut waiter.joined.lock())
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
+    /// The sessions in which the partition is idle.
+    idle_in: BTreeMap<u64, Arc<Marks>>,
     waiting: BTreeMap<(bool, u64), Arc<Waiter>>,
     /// The ticket of the fetch that was woken and has not looked yet.
     woken: Option<u64>,
@@ -47,7 +90,31 @@ pub(super) struct Waiters {
 
 impl Waiters {
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting.is_empty() && !self.has_sessions()
+    }
+
+    pub(super) fn has_sessions(&self) -> bool {
+        !self.idle_in.is_empty()
+    }
+
+    pub(super) fn add_session(&mut self, marks: &Arc<Marks>) {
+        self.idle_in.insert(marks.ticket, Arc::clone(marks));
+    }
+
+    pub(super) fn remove_session(&mut self, marks: &Marks) {
+        self.idle_in.remove(&marks.ticket);
+    }
+
+    /// Marks the partition in its sessions, and puts their fetches in their place. It wakes none of them.
+    pub(super) fn mark(&mut self, share: &Arc<SharePartition>) {
+        for marks in std::mem::take(&mut self.idle_in).into_values() {
+            let mut state = marks.state.lock();
+            state.marked.push(share.id());
+            if let Some(waiter) = &state.waiter {
+                waiter.joined.lock().push(Arc::clone(share));
+                self.waiting.insert(waiter.place(), Arc::clone(waiter));
+            }
+        }
     }
 
     /// Notes that a fetch looks at the partition now, and waits from now on.

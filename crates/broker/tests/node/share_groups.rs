@@ -3,6 +3,7 @@
 mod dead_letter_topics;
 mod failing_jobs;
 mod fetches;
+mod idle_partitions;
 mod pauses;
 
 use std::cell::Cell;

@@ -85,6 +85,7 @@ impl SharePartition {
         (state.state_epoch, state.window, state.wants_verification) = (None, Window::new(Offset(0)), false);
         if state.phase == Phase::Active {
             state.phase = Phase::Loading;
+            self.mark(state);
             self.start_loading();
         }
         Ok(())

@@ -176,6 +176,7 @@ impl SharePartition {
             ranges.iter().for_each(|range| state.window.end_dead_letters(range));
             self.write_if_due(state);
             self.send_dead_letters(state);
+            self.wake_next(state);
             self.settled.notify_waiters();
         }
     }
