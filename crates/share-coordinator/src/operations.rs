@@ -40,14 +40,15 @@ pub struct StateUpdate {
 }
 
 impl StateUpdate {
-    /// An update that leaves the state as it is. It is still fenced and committed like any other.
+    /// An update that leaves the state as it is. It is still fenced and committed like any other. It repeats the
+    /// delivery complete count, because the coordinator of Kafka 4.3 stores whichever it gets.
     #[must_use]
-    pub fn empty(state_epoch: i32, leader_epoch: LeaderEpoch) -> Self {
+    pub fn empty(state_epoch: i32, leader_epoch: LeaderEpoch, delivery_complete_count: Option<i32>) -> Self {
         Self {
             state_epoch,
             leader_epoch,
             start_offset: UNINITIALIZED_START_OFFSET,
-            delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
+            delivery_complete_count: delivery_complete_count.unwrap_or(UNINITIALIZED_DELIVERY_COMPLETE_COUNT),
             state_batches: Vec::new(),
         }
     }

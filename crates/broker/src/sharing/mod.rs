@@ -35,7 +35,7 @@ use dohle_share_partitions::{
     TopicIdPartition,
 };
 use futures_util::future::join_all;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -184,9 +184,15 @@ impl Drop for ConnectionSessions {
 impl SharePartitionManager {
     pub(crate) fn new(options: SharePartitionManagerOptions) -> Self {
         let SharePartitionManagerOptions { effective, image, environment, persister, dead_letters } = options;
-        let (acknowledged, budget) = (Default::default(), effective.load().memory_budget().map(ShareBudget::new));
-        let services =
-            Arc::new(Services { environment, persister, dead_letters, origin: Instant::now(), acknowledged, budget });
+        let services = Arc::new(Services {
+            environment,
+            persister,
+            dead_letters,
+            origin: Instant::now(),
+            acknowledged: Default::default(),
+            unrecorded_reads: Mutex::default(),
+            budget: effective.load().memory_budget().map(ShareBudget::new),
+        });
         Self(Arc::new(Shared { effective, image, services, registry: RwLock::default(), session_ended: Notify::new() }))
     }
 

@@ -10,6 +10,7 @@ mod verifying;
 mod writing;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Wake, Waker};
@@ -48,6 +49,9 @@ pub(super) struct Services {
     pub(super) origin: Instant,
     /// The acknowledged offsets, by the code of their type.
     pub(super) acknowledged: [AtomicU64; 5],
+    /// The share partitions that a leadership has read although their summary names no such epoch, each with the
+    /// epoch in which that leadership began.
+    pub(super) unrecorded_reads: Mutex<BTreeMap<SharePartitionKey, LeaderEpoch>>,
     /// `None` unless the memory of the node is limited.
     pub(super) budget: Option<ShareBudget>,
 }

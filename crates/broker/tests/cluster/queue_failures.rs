@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use dohle_model::Uuid;
 use dohle_protocol::ApiKey;
+use dohle_protocol::messages::delete_share_group_state_request::DeleteStateData;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
 use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
 use dohle_protocol::messages::{
-    DeleteGroupsRequest, DeleteGroupsResponse, InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
-    ShareFetchResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
+    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use tokio::time::sleep;
 
@@ -192,16 +194,18 @@ fn shortened_log_is_noticed_although_the_coordinator_fails_during_the_check() {
     }
 }
 
-#[test]
-fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_of_records() {
-    let mut cluster = cluster();
-    produce(&mut cluster, 2, &["a"]);
-    cluster.stop(2);
-    produce(&mut cluster, 3, &["b"]);
-    assert_eq!(work(&mut cluster, 3), ["a", "b"]);
-    // Without a read in between, these requests leave the state that Kafka's coordinator has in any case.
-    with_client(&mut cluster, 4, |mut coordinator| async move {
+/// Leaves the state that Kafka's coordinator has after a reset, once the same leader has finished the records up to
+/// `last_offset`. With `is_reloaded`, the coordinator also no longer knows the epoch of that leader.
+fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bool) {
+    with_client(cluster, 4, move |mut coordinator| async move {
         let (topic_id, group_id, state_epoch) = (topic_id(&mut coordinator).await, GROUP.to_owned(), 1000);
+        if is_reloaded {
+            let topics = vec![DeleteStateData { topic_id, partitions: vec![Default::default()] }];
+            let request = DeleteShareGroupStateRequest { group_id: group_id.clone(), topics };
+            let response: DeleteShareGroupStateResponse =
+                coordinator.call(ApiKey::DeleteShareGroupState, 0, &request).await.unwrap();
+            assert_eq!(response.results[0].partitions[0].error_code, 0);
+        }
         let partitions =
             vec![initialize_share_group_state_request::PartitionData { partition: 0, state_epoch, start_offset: 0 }];
         let topics = vec![InitializeStateData { topic_id, partitions }];
@@ -212,7 +216,7 @@ fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_o
         let partitions = vec![write_share_group_state_request::PartitionData {
             state_epoch,
             leader_epoch: i32::MAX,
-            state_batches: vec![StateBatch { first_offset: 0, last_offset: 1, delivery_state: 2, delivery_count: 1 }],
+            state_batches: vec![StateBatch { first_offset: 0, last_offset, delivery_state: 2, delivery_count: 1 }],
             ..Default::default()
         }];
         let request = WriteShareGroupStateRequest { group_id, topics: vec![WriteStateData { topic_id, partitions }] };
@@ -220,8 +224,34 @@ fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_o
             coordinator.call(ApiKey::WriteShareGroupState, 1, &request).await.unwrap();
         assert_eq!(response.results[0].partitions[0].error_code, 0);
     });
+}
+
+#[test]
+fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_is_not_taken_for_a_loss_of_records() {
+    let mut cluster = cluster();
+    produce(&mut cluster, 2, &["a"]);
+    cluster.stop(2);
+    produce(&mut cluster, 3, &["b"]);
+    assert_eq!(work(&mut cluster, 3), ["a", "b"]);
+    finish_as_with_kafka(&mut cluster, 1, false);
     produce(&mut cluster, 3, &["c"]);
     assert_eq!(work(&mut cluster, 3), ["c"]);
+    finish_as_with_kafka(&mut cluster, 2, true);
+    produce(&mut cluster, 3, &["d"]);
+    assert_eq!(work(&mut cluster, 3), ["d"]);
+}
+
+#[test]
+fn epoch_0_that_kafkas_coordinator_keeps_after_a_reset_hides_no_loss_of_records() {
+    let mut cluster = cluster();
+    with_client(&mut cluster, 1, |mut client| async move {
+        place(&mut client, TOPIC, &[3, 2]).await;
+        place(&mut client, TOPIC, &[2, 3]).await;
+    });
+    lose_two_records(&mut cluster);
+    finish_as_with_kafka(&mut cluster, 2, false);
+    produce(&mut cluster, 3, &["x", "y", "z"]);
+    assert_eq!(work(&mut cluster, 3), ["x", "y", "z"]);
 }
 
 #[test]

@@ -477,3 +477,13 @@ fn window_takes_no_new_records_while_too_many_are_paused() {
     queue.pass(2);
     assert_eq!(queue.fetch("a"), [(0, 99, 2)]);
 }
+
+#[test]
+fn window_can_repeat_the_delivery_complete_count_of_its_last_write() {
+    let mut queue = Queue::new(&[(0, 9)]);
+    queue.fetch("a");
+    let write = queue.commit("a", &[(0, 2, Accept), (3, 3, Release), (4, 5, Reject)]);
+    let restored = Window::restore(write.start_offset, &write.batches, &SETTINGS);
+    let counts = [queue.window, restored, Window::new(Offset(0))].map(|window| window.delivery_complete_count());
+    assert_eq!((write.delivery_complete_count, counts), (5, [Some(5), Some(5), None]));
+}

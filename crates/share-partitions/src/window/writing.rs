@@ -172,6 +172,13 @@ impl Window {
         self.stored_start
     }
 
+    /// How many offsets from the stored start offset on are complete. `None` if there is no such offset.
+    #[must_use]
+    pub fn delivery_complete_count(&self) -> Option<i32> {
+        let passed = self.start.abs_diff(self.stored_start?.0);
+        Some(i32::try_from(passed.saturating_add(self.summary().complete)).unwrap_or(i32::MAX))
+    }
+
     /// Makes a write due if the share coordinator has no start offset, and is not about to get one.
     pub fn store_start_offset(&mut self) {
         self.is_start_due |= self.stored_start.is_none() && self.writing.is_none();

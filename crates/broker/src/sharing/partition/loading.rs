@@ -11,7 +11,10 @@ use dohle_share_coordinator::{InitialState, ShareState, ShareStateError, UNINITI
 use dohle_share_partitions::{DeliveryState, StateBatch, Window};
 
 use super::writing::refusal;
-use super::{Phase, SharePartition, error_code};
+use super::{Phase, Services, SharePartition, error_code};
+
+/// The limit on [`unrecorded_reads`](Services::unrecorded_reads), which deleted groups would leave behind.
+const UNRECORDED_READS_MAX: usize = 10_000;
 
 /// The start offset, if there is one, and the batches. `None` if a delivery state is unknown.
 pub(super) fn decode(stored: &ShareState) -> Option<(Option<Offset>, Vec<StateBatch>)> {
@@ -40,17 +43,8 @@ impl SharePartition {
     async fn load(&self, latest: Offset) -> Result<(i32, Window), Option<ErrorCode>> {
         let (persister, key, leader_epoch) = (&self.services.persister, &self.key, self.state.lock().leader_epoch);
         let failed = |error| self.load_error(error);
-        let written_in = persister.read_summary(key).await.map_err(failed)?.leader_epoch;
-        // A read with this leader's epoch replaces the earlier one, which alone shows where the log has lost records.
-        // So that read must wait until the state has been corrected.
-        let mut read_in = if written_in < self.leading_since { written_in } else { leader_epoch };
-        let mut read = persister.read(key, read_in).await;
-        // After an initialization, Kafka's coordinator reports the epoch 0 for as long as the same leader reads and
-        // writes. That epoch then says nothing about the deliveries.
-        if read_in < leader_epoch && read.as_ref().is_err_and(|error| error.code == ErrorCode::FencedLeaderEpoch) {
-            (read_in, read) = (leader_epoch, persister.read(key, leader_epoch).await);
-        }
-        let (mut stored, delivered_in) = (read.map_err(failed)?, (read_in < self.leading_since).then_some(read_in));
+        let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
+        let delivered_in = (read_in < self.leading_since).then_some(read_in);
         let window = loop {
             let (window, is_initialized) = self.restore(&stored, delivered_in).await?;
             if read_in == leader_epoch && !is_initialized {
@@ -72,10 +66,36 @@ impl SharePartition {
             None => Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?),
         };
         // Within one leadership, a window has lasted until its pauses were over.
-        if written_in < self.leading_since {
+        if delivered_in.is_some() {
             window.restart_pauses(self.now(), &settings.window);
         }
         Ok((stored.state_epoch, window))
+    }
+
+    /// Reads the state with the epoch of the leader that has used it last, and also returns that epoch. It alone shows
+    /// where the log has lost records, so a read with `leader_epoch` must not replace it until the state is corrected.
+    ///
+    /// After an initialization, Kafka's coordinator stores the epoch 0 for as long as the same leader reads and writes.
+    /// It still fences with the true one, but only until it loads its log again.
+    async fn read_first(&self, leader_epoch: LeaderEpoch) -> Result<(LeaderEpoch, ShareState), ShareStateError> {
+        let Services { persister, unrecorded_reads, .. } = &*self.services;
+        let stored_epoch = persister.read_summary(&self.key).await?.leader_epoch;
+        if stored_epoch >= self.leading_since {
+            unrecorded_reads.lock().remove(&self.key);
+        } else if unrecorded_reads.lock().get(&self.key) != Some(&self.leading_since) {
+            for epoch in [stored_epoch, LeaderEpoch(self.leading_since.0 - 1)] {
+                match persister.read(&self.key, epoch).await {
+                    Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {}
+                    read => return Ok((epoch, read?)),
+                }
+            }
+            let mut reads = unrecorded_reads.lock();
+            if reads.len() >= UNRECORDED_READS_MAX {
+                reads.pop_first();
+            }
+            reads.insert(self.key.clone(), self.leading_since);
+        }
+        Ok((leader_epoch, persister.read(&self.key, leader_epoch).await?))
     }
 
     /// The window for a stored state, if that has a start offset. Also returns whether the state was initialized again,

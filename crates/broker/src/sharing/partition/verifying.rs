@@ -98,7 +98,7 @@ impl SharePartition {
             let state = self.state.lock();
             let is_needed = state.phase == Phase::Active && state.lease.is_awaited();
             let Some(state_epoch) = state.state_epoch.filter(|_| is_needed) else { return Ok(()) };
-            StateUpdate::empty(state_epoch, state.leader_epoch)
+            StateUpdate::empty(state_epoch, state.leader_epoch, state.window.delivery_complete_count())
         };
         let sent = self.now();
         self.services.persister.write(&self.key, update).await?;
