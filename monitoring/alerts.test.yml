@@ -153,6 +153,8 @@ tests:
     input_series:
       - series: dohle_group_lag_unknown_partitions{job="kafka",instance="a",group="workers",topic="jobs",cause="beyond-end"}
         values: _ 2x16 stale
+      - series: dohle_group_lag_unknown_partitions{job="kafka",instance="a",group="late",topic="jobs",cause="no-commit-idle"}
+        values: 1x18
     alert_rule_test:
       - { alertname: LagUnknown, eval_time: 15m }
       - { alertname: LagUnknown, eval_time: 18m }
@@ -193,7 +195,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: kafka, instance: a, group: workers, topic: jobs }
             exp_annotations:
-              summary: "30 records of jobs were deleted before workers has reached them"
+              summary: "Up to 30 records of jobs were deleted before workers has reached them"
 
   - name: RecordBlocksQueue
     interval: 1m

@@ -274,7 +274,7 @@ metrics! {
     GROUP_LAG_SECONDS = Gauge "kafka_consumergroup_lag_seconds" ["consumergroup", "topic", "partition"],
         "The age of that record. 0 if there is none.";
     GROUP_LAG_UNKNOWN = Gauge "dohle_group_lag_unknown_partitions" ["group", "topic", "cause"],
-        "The partitions in which the lag of a group of any type is not known: `no-answer`, `no-commit`, `beyond-end` or `no-age`. Missing if there are none.";
+        "The partitions in which the lag of a group of any type is not known, by its [cause](#consumer-lag). Missing if there are none.";
     GROUP_DELETED_UNREAD = Gauge "dohle_group_deleted_unread_records" ["group", "topic"],
         "The offsets that were deleted before a group of any type has reached them. Missing if there are none.";
     GROUP_REBALANCED = Gauge "dohle_consumergroup_last_rebalance_timestamp_seconds" ["consumergroup", "reason"],

@@ -1,18 +1,20 @@
 //! Remembers when the logs grew, so that a producer's clock cannot falsify the age of a record.
 
 use std::collections::VecDeque;
+use std::sync::Weak;
 use std::time::Duration;
 
-use dohle_model::{Offset, PartitionIndex, TopicId};
+use dohle_model::Offset;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::fetch_session::PartitionKey;
 use crate::hosted_topics::FixedHashMap;
 use crate::partition::Partition;
 
 /// How often the ends of all logs are noted.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// Samples per partition. If there are more, every second one of the older half is dropped.
+/// Samples per partition. The older they are, the further apart they lie.
 const SAMPLES_MAX: usize = 32;
 /// A timestamp that misses the samples by less comes from a good clock, and a producer that has waited a little.
 const TIMESTAMP_ERROR_MAX: Duration = Duration::from_secs(10);
@@ -24,7 +26,7 @@ struct Sample {
     end: Offset,
 }
 
-/// The growth of one log while this broker has led it.
+/// The growth of one log while its replica has been in sync.
 #[derive(Debug, Default)]
 struct Growth(VecDeque<Sample>);
 
@@ -42,11 +44,13 @@ impl Growth {
         }
         self.0.push_back(Sample { at: now, end });
         if self.0.len() > SAMPLES_MAX {
-            let mut position = 0;
-            self.0.retain(|_| {
-                position += 1;
-                position > SAMPLES_MAX / 2 || position % 2 == 1
-            });
+            // The gap that a sample leaves is the error of the ages in it.
+            let error = |at: &usize| {
+                let (before, after) = (self.0[at - 1].at, self.0[at + 1].at);
+                (after - before).div_duration_f32(now - after + SAMPLE_INTERVAL)
+            };
+            let least_needed = (1..SAMPLES_MAX).min_by(|left, right| error(left).total_cmp(&error(right)));
+            self.0.remove(least_needed.unwrap_or(1));
         }
     }
 
@@ -63,7 +67,8 @@ impl Growth {
         if let Some(age) =
             by_timestamp.filter(|age| *age + TIMESTAMP_ERROR_MAX >= least && *age <= most + TIMESTAMP_ERROR_MAX)
         {
-            return Some(age.clamp(least, most));
+            // A follower gets a record a little after its leader, so the record may be older than `most`.
+            return Some(age.max(least));
         }
         let (grown, position) = (after.end.0 - before.end.0, offset.0 - before.end.0);
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
@@ -72,22 +77,35 @@ impl Growth {
     }
 }
 
-/// The growth of all logs that this broker leads.
+/// The growth of all logs that are in sync here. Followers note it, too, because they may be elected.
 #[derive(Debug, Default)]
-pub(crate) struct LogEnds(Mutex<FixedHashMap<(TopicId, PartitionIndex), Growth>>);
+pub(crate) struct LogEnds(Mutex<FixedHashMap<PartitionKey, (Weak<Partition>, Growth)>>);
 
 impl LogEnds {
-    /// Notes the current ends of the logs of `partitions`, and forgets logs that this broker does not lead.
-    pub(crate) fn note<'a>(&self, now: Instant, partitions: impl Iterator<Item = &'a Partition>) {
-        // Whoever asks meanwhile has to wait, or would find no samples.
+    /// Begins the samples of a replica, or discards them: one that is out of sync gets records long after their append.
+    pub(crate) fn set_in_sync(&self, partition: &Partition, is_in_sync: bool) {
         let mut all = self.0.lock();
-        let mut before = std::mem::take(&mut *all);
-        for partition in partitions.filter(|partition| partition.leader_epoch().is_some()) {
-            let key = (partition.topic_id(), partition.index());
-            let mut growth: Growth = before.remove(&key).unwrap_or_default();
-            growth.note(now, partition.reader().log_end_offset());
-            all.insert(key, growth);
+        if !is_in_sync {
+            all.remove(&partition.key());
+        } else if !all.get(&partition.key()).is_some_and(|(known, _)| known.ptr_eq(&partition.this)) {
+            let first = Sample { at: Instant::now(), end: partition.reader().log_end_offset() };
+            all.insert(partition.key(), (Weak::clone(&partition.this), Growth([first].into())));
         }
+    }
+
+    /// Notes the current ends of the logs, and forgets those that are closed.
+    pub(crate) fn note(&self) {
+        let (mut all, now) = (self.0.lock(), Instant::now());
+        all.retain(|_, (partition, growth)| {
+            let Some(partition) = partition.upgrade().filter(|partition| !partition.is_closed()) else { return false };
+            growth.note(now, partition.reader().log_end_offset());
+            true
+        });
+    }
+
+    /// Whether the record at `offset` was appended after the first sample.
+    pub(crate) fn covers(&self, partition: &Partition, offset: Offset) -> bool {
+        self.0.lock().get(&partition.key()).and_then(|(_, growth)| growth.0.front()).is_some_and(|it| it.end <= offset)
     }
 
     /// The time since the record at `offset` was appended, whose timestamp gives the age `by_timestamp`. `None` if it
@@ -98,8 +116,8 @@ impl LogEnds {
         offset: Offset,
         by_timestamp: Option<Duration>,
     ) -> Option<Duration> {
-        match self.0.lock().get(&(partition.topic_id(), partition.index())) {
-            Some(growth) => growth.age(offset, by_timestamp, Instant::now(), partition.reader().log_end_offset()),
+        match self.0.lock().get(&partition.key()) {
+            Some((_, growth)) => growth.age(offset, by_timestamp, Instant::now(), partition.reader().log_end_offset()),
             None => by_timestamp,
         }
     }
@@ -169,6 +187,21 @@ mod tests {
         }
         // Whatever was there at the first sample is at least as old as that.
         assert_eq!(growth.age(Offset(-1), Some(Duration::ZERO), now, Offset(1000)), Some(10 * SAMPLE_INTERVAL));
+    }
+
+    #[test]
+    fn records_without_usable_timestamps_are_dated_within_a_factor_of_two_however_unevenly_they_came() {
+        // Nearly all records arrive in the first minute of a day.
+        let (start, mut growth) = (Instant::now(), Growth::default());
+        let end = |step: u32| Offset((step.min(6) * 1_000_000 + step).into());
+        for step in 0..=8640 {
+            growth.note(start + step * SAMPLE_INTERVAL, end(step));
+        }
+        for step in 0..8640 {
+            let found = growth.age(end(step), None, start + 8640 * SAMPLE_INTERVAL, end(8640)).unwrap();
+            let age = (8640 - step) * SAMPLE_INTERVAL;
+            assert!((age / 2..=age * 2).contains(&found), "{found:?} instead of {age:?}");
+        }
     }
 
     #[test]

@@ -151,7 +151,7 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
             Job::Samples => {
-                manager.note_log_ends();
+                manager.log_ends().note();
                 manager.note_traffic();
             }
         }

@@ -3,16 +3,23 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use dohle_log::{BatchQuery, ListedBatch, LogSlice, Waiting};
+use dohle_log::{BatchQuery, Waiting};
 use dohle_model::Offset;
 use dohle_protocol::record_batch::BatchHeader;
 
 use crate::{Partition, PartitionError, ReplicaManager};
 
-/// The number of offsets that each lookup covers. Nearly every search ends with the first.
-const LOOKUP_OFFSETS: [i64; 6] = [1, 4, 16, 256, 4096, 4096];
+/// The number of offsets that the first lookups cover. Nearly every search ends with the first.
+const FIRST_LOOKUP_OFFSETS: [i64; 4] = [1, 4, 16, 256];
+/// The number of offsets that each further lookup covers.
+const LOOKUP_OFFSETS: i64 = 4096;
+/// A search ends after so many lookups, or batches, so that the others of its request get their turn.
+const LOOKUPS_MAX: usize = 64;
+const BATCHES_MAX: usize = 4096;
 /// The part of a log in which one lookup reads the headers of batches.
 const LOOKUP_BYTES_MAX: usize = 1024 * 1024;
+/// How long a record may have waited for the creation of its topic.
+const CREATION_MS_MAX: i64 = 10_000;
 
 /// The first record for applications from some offset on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +27,10 @@ pub struct NextRecord {
     /// Its offset, or the high watermark if there is none. If the search was cut short, the offset that it has reached.
     pub offset: Offset,
     /// The time since it was appended. `None` if there is no such record, if the search was cut short, or if the record
-    /// is older than this leadership and has no timestamp.
+    /// has neither a sample of the log's end before it nor a credible timestamp.
     pub age: Option<Duration>,
+    /// Whether the search has reached its limits first. Another one can go on at `offset`.
+    pub is_cut_short: bool,
 }
 
 impl ReplicaManager {
@@ -40,8 +49,9 @@ impl ReplicaManager {
     ) -> Result<NextRecord, PartitionError> {
         let (reader, stable_end) = (partition.reader(), partition.last_stable_offset().min(high_watermark));
         let mut offset = offset.max(reader.log_start_offset());
-        for count in LOOKUP_OFFSETS {
-            if offset >= high_watermark || batches_left.load(Ordering::Relaxed) <= 0 {
+        let mut batch_count = 0;
+        for count in FIRST_LOOKUP_OFFSETS.into_iter().chain(std::iter::repeat(LOOKUP_OFFSETS)).take(LOOKUPS_MAX) {
+            if offset >= high_watermark || batch_count >= BATCHES_MAX || batches_left.load(Ordering::Relaxed) <= 0 {
                 break;
             }
             let marks_aborted = offset < stable_end;
@@ -50,23 +60,37 @@ impl ReplicaManager {
             let query = BatchQuery { offset, count, upper_bound, max_bytes, at_least_one_batch: true, marks_aborted };
             let (slice, batches) =
                 reader.list_batches(&query, Waiting::ForDisk).map_err(|error| partition.read_error(error))?;
+            batch_count += batches.len();
             batches_left.fetch_sub(i64::try_from(batches.len()).unwrap_or(count), Ordering::Relaxed);
             if let Some(batch) = batches.iter().find(|batch| batch.has_data && !batch.is_aborted) {
                 let offset = offset.max(batch.base_offset);
-                let timestamp = timestamp_of(&slice, batch)
-                    .map_err(|error| partition.read_error(reader.slice_error(offset, error)))?;
-                let age_ms = timestamp.map(|timestamp| self.environment().clock.now_ms().saturating_sub(timestamp));
-                let by_timestamp = age_ms.map(|age_ms| Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)));
-                return Ok(NextRecord { offset, age: self.log_ends().age(partition, offset, by_timestamp) });
+                let header = slice.file.read_region(batch.position, BatchHeader::SIZE_BYTES);
+                let header = header.map_err(|error| partition.read_error(reader.slice_error(offset, error)))?;
+                let age = BatchHeader::decode(&header).ok().and_then(|header| self.age(partition, offset, &header));
+                return Ok(NextRecord { offset, age, is_cut_short: false });
             }
             offset = batches.last().map_or(upper_bound, |last| last.last_offset.plus(1));
         }
-        Ok(NextRecord { offset: offset.min(high_watermark), age: None })
+        Ok(NextRecord { offset: offset.min(high_watermark), age: None, is_cut_short: offset < high_watermark })
     }
-}
 
-/// The latest timestamp in a batch, which is the closest to its append.
-fn timestamp_of(slice: &LogSlice, batch: &ListedBatch) -> std::io::Result<Option<i64>> {
-    let bytes = slice.file.read_region(batch.position, BatchHeader::SIZE_BYTES)?;
-    Ok(BatchHeader::decode(&bytes).ok().map(|header| header.max_timestamp).filter(|timestamp| *timestamp >= 0))
+    /// The time since the record at `offset` was appended. The latest timestamp in its batch is the closest to that.
+    fn age(&self, partition: &Partition, offset: Offset, batch: &BatchHeader) -> Option<Duration> {
+        let age_ms = self.environment().clock.now_ms().saturating_sub(batch.max_timestamp);
+        let by_timestamp = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
+        if batch.is_log_append_time() {
+            return Some(by_timestamp);
+        }
+        // A record that is dated before its folder was either copied here, or has brought its date from elsewhere.
+        // Only samples can tell which.
+        let is_credible = batch.max_timestamp >= 0
+            && (self.log_ends().covers(partition, offset) || Some(batch.max_timestamp) >= self.created_ms(partition));
+        self.log_ends().age(partition, offset, is_credible.then_some(by_timestamp))
+    }
+
+    /// When the creation of a replica's folder has begun at the earliest.
+    fn created_ms(&self, partition: &Partition) -> Option<i64> {
+        let path = partition.reader().active_file().with_file_name("partition.metadata");
+        Some(self.environment().disk.facts(&path).ok()??.modified_ms - CREATION_MS_MAX)
+    }
 }

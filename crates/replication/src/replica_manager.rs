@@ -278,12 +278,6 @@ impl ReplicaManager {
         &self.traffic
     }
 
-    /// Notes the ends of all logs, for [`Self::next_record`].
-    pub(crate) fn note_log_ends(&self) {
-        let partitions = self.partitions();
-        self.log_ends.note(Instant::now(), partitions.iter().map(|partition| &**partition));
-    }
-
     pub(crate) fn log_ends(&self) -> &LogEnds {
         &self.log_ends
     }

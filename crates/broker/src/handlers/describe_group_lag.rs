@@ -116,7 +116,8 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
     let partition = |it: &PartitionProgress| GroupLagPartition {
         partition_index: it.partition,
         committed_offset: it.offset().unwrap_or(-1),
-        log_start_offset: it.lag.map_or(-1, |lag| lag.log_start_offset),
+        // From this, the client counts what the group has missed.
+        log_start_offset: it.lag.filter(|_| it.deleted_unread() > 0).map_or(-1, |lag| lag.log_start_offset),
         end_offset: it.lag.map_or(-1, |lag| lag.high_watermark),
         last_stable_offset: it.lag.map_or(-1, |lag| lag.last_stable_offset),
         lag: it.records().unwrap_or(-1),

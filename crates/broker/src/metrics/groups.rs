@@ -42,16 +42,19 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     for (group, partitions) in lags.measured.iter().chain(&backlogs.measured) {
         for partitions in partitions.chunk_by(|left, right| left.topic == right.topic) {
             let (sum, labels) = (LagSum::of(partitions), vec![group.group_id.clone(), partitions[0].topic.to_string()]);
-            let undated = partitions.iter().filter(|it| it.records().is_some() && it.age().is_none()).count();
+            let idle = partitions.iter().filter(|it| it.is_idle_without_commit()).count();
             let causes = [
                 ("no-answer", sum.unanswered),
-                ("no-commit", sum.uncommitted),
+                ("no-commit", sum.uncommitted - idle),
+                ("no-commit-idle", idle),
                 ("beyond-end", sum.beyond_end),
-                ("no-age", undated),
+                ("no-age", sum.undated),
             ];
             let causes = causes.into_iter().filter(|(_, count)| *count > 0);
             unknown.extend(causes.map(|(cause, count)| ([&labels[..], &[cause.to_owned()]].concat(), count)));
-            deleted.extend((sum.deleted_unread > 0).then_some((labels, sum.deleted_unread)));
+            let missed = partitions.iter().filter(|it| !it.may_have_missed_only_a_marker());
+            let missed = missed.map(PartitionProgress::deleted_unread).fold(0, i64::saturating_add);
+            deleted.extend((missed > 0).then_some((labels, missed)));
         }
     }
     values.all(&GROUP_LAG_UNKNOWN, unknown);

@@ -9,6 +9,11 @@ use std::time::Duration;
 
 use dohle_client::admin::{BrokerCondition, ClusterHealth, Finding, GroupLag, Lag, LagDetail};
 use dohle_client::{Admin, Properties};
+use dohle_protocol::ApiKey;
+use dohle_protocol::compression::Compression;
+use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
+use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse, MetadataRequest, MetadataResponse};
+use dohle_protocol::record_batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
 
 use crate::finding::{Finder, Role};
@@ -161,4 +166,43 @@ impl Observer {
         let total = group.total();
         assert_eq!(total.unknown_partition_count, total.unanswered_partition_count(), "a false cause in {group:?}");
     }
+}
+
+#[test]
+fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_leader() {
+    let mut cluster = Cluster::new(1, 3);
+    cluster.start(&[1, 2, 3]);
+    let network = Arc::clone(&cluster.network);
+    let (leader, topic_id) = cluster.run(async move {
+        let finder = Finder::new(1, 3, &network);
+        let mut client = finder.any().await.unwrap();
+        client.create_replicated_topic(TOPIC, 1, 3, &[("retention.ms", "-1")]).await.unwrap();
+        loop {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.record(1_000_000, None, None, &[]);
+            client = finder.reach(Role::Leader(TOPIC, 0)).await;
+            if client.produce_batch(TOPIC, 0, batch.build()).await.unwrap().is_ok() {
+                break;
+            }
+        }
+        let request = MetadataRequest { topics: None, ..Default::default() };
+        let metadata: MetadataResponse = client.call(ApiKey::Metadata, 12, &request).await.unwrap();
+        (u8::try_from(metadata.topics[0].partitions[0].leader_id).unwrap(), metadata.topics[0].topic_id)
+    });
+    let appended = cluster.time();
+    let check_age = |cluster: &mut Cluster| {
+        let finder = Finder::new(1, 3, &cluster.network);
+        let response: DescribeLagResponse = cluster.run(async move {
+            let partitions = vec![LagPartition { partition_index: 0, offsets: vec![0] }];
+            let request = DescribeLagRequest { topics: vec![LagTopic { topic_id, partitions }] };
+            finder.reach(Role::Leader(TOPIC, 0)).await.call(ApiKey::DescribeLag, 0, &request).await.unwrap()
+        });
+        let age = Duration::from_millis(response.topics[0].partitions[0].ages_ms[0].try_into().unwrap());
+        assert!((appended + age).abs_diff(cluster.time()) < Duration::from_secs(1), "{age:?}");
+    };
+    check_age(&mut cluster);
+    cluster.run_for(Duration::from_secs(25));
+    cluster.stop(leader);
+    cluster.run_for(Duration::from_secs(15));
+    check_age(&mut cluster);
 }

@@ -9,9 +9,10 @@ use dohle_protocol::messages::describe_group_lag_response::GroupLagResult;
 use dohle_protocol::messages::describe_lag_history_response::LagSample;
 use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use dohle_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DescribeGroupLagRequest,
-    DescribeGroupLagResponse, DescribeLagHistoryRequest, DescribeLagHistoryResponse, DescribeRebalancesRequest,
-    DescribeRebalancesResponse, OffsetCommitRequest, OffsetCommitResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest, CreateAclsResponse,
+    DeleteRecordsRequest, DeleteRecordsResponse, DescribeGroupLagRequest, DescribeGroupLagResponse,
+    DescribeLagHistoryRequest, DescribeLagHistoryResponse, DescribeRebalancesRequest, DescribeRebalancesResponse,
+    OffsetCommitRequest, OffsetCommitResponse,
 };
 use dohle_protocol::rebalances::RebalanceReason;
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -26,6 +27,8 @@ use crate::transactions::begin;
 const OPEN: &str = "open";
 /// The name of a topic and of a group that [`hide`] hides.
 const HIDDEN: &str = "hidden";
+const UNKNOWN: &str = "dohle_group_lag_unknown_partitions";
+const DELETED: &str = "dohle_group_deleted_unread_records";
 const RETRY: Duration = Duration::from_millis(10);
 
 /// Starts a node with ten records in each topic. The group "readers" is at offset 4 in both, the hidden group at the
@@ -185,15 +188,70 @@ fn a_partition_has_the_age_of_its_lag_and_its_last_stable_offset() {
     });
 }
 
+async fn delete_before(client: &mut Client, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: OPEN.to_owned(), partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+    let response: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
+}
+
+/// The labels of each series of a metric, in alphabetical order.
+async fn series(node: &Node, metric: &str) -> Vec<String> {
+    let scraped = node.monitor().scrape().await;
+    let samples = scraped.iter().filter(|it| it.definition.name == metric).flat_map(|family| &family.samples);
+    let mut labels: Vec<_> = samples.map(|it| it.labels.join(" ")).collect();
+    labels.sort();
+    labels
+}
+
+#[test]
+fn deleted_markers_and_aborted_records_are_not_missed_but_a_single_record_is() {
+    simulate(9, |mut world| async move {
+        let (node, mut client) = start(&mut world).await;
+        let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
+        producer.produce(&mut client, OPEN, 0, &["value".to_owned()]).await.unwrap().unwrap();
+        producer.end(&mut client, false).await.unwrap().unwrap();
+        commit(&mut client, "readers", OPEN, 9).await;
+        sleep(Duration::from_secs(40)).await;
+        delete_before(&mut client, 10).await;
+        assert_eq!(series(&node, DELETED).await, ["readers open", "workers open"]);
+        // The coordinator gets no chance to look at this group's marker.
+        commit(&mut client, "unseen", OPEN, 11).await;
+        delete_before(&mut client, 12).await;
+        sleep(Duration::from_secs(120)).await;
+        assert_eq!(series(&node, DELETED).await, ["readers open", "workers open"]);
+        let groups = describe(&mut client, Some(&[HIDDEN, "unseen"]), None).await;
+        assert_eq!(Vec::from_iter(groups.iter().map(|it| it.topics[0].deleted_unread)), [0, 1]);
+    });
+}
+
+#[test]
+fn a_group_without_a_commit_is_idle_until_a_record_arrives() {
+    simulate(10, |mut world| async move {
+        let (node, mut client) = start(&mut world).await;
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: HIDDEN.to_owned(),
+            member_id: "member".to_owned(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec![HIDDEN.to_owned()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let _: ConsumerGroupHeartbeatResponse = client.call(ApiKey::ConsumerGroupHeartbeat, 1, &join).await.unwrap();
+        assert_eq!(series(&node, UNKNOWN).await, ["hidden hidden no-commit-idle"]);
+        client.produce(HIDDEN, 0, &["value".to_owned()]).await.unwrap().unwrap();
+        sleep(Duration::from_secs(35)).await;
+        assert_eq!(series(&node, UNKNOWN).await, ["hidden hidden no-commit"]);
+    });
+}
+
 #[test]
 fn deleted_records_leave_the_lag_of_every_group_and_are_named() {
     simulate(3, |mut world| async move {
         let (_node, mut client) = start(&mut world).await;
         for (offset, lag) in [(8, 2), (10, 0)] {
-            let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-            let topics = vec![DeleteRecordsTopic { name: OPEN.to_owned(), partitions }];
-            let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
-            let _: DeleteRecordsResponse = client.call(ApiKey::DeleteRecords, 2, &request).await.unwrap();
+            delete_before(&mut client, offset).await;
             let groups = describe(&mut client, Some(&["readers", "workers"]), Some(&[OPEN])).await;
             let found: Vec<_> = groups.iter().map(|it| (it.topics[0].lag, it.topics[0].deleted_unread)).collect();
             assert_eq!(found, [(lag, offset - 4), (lag, offset - 7)]);
@@ -229,19 +287,18 @@ fn markers_and_aborted_records_are_no_lag_and_have_no_age() {
 }
 
 #[test]
-fn a_lag_whose_age_was_not_found_is_named() {
+fn the_lag_behind_a_large_aborted_transaction_is_unknown_until_the_search_has_passed_it() {
     simulate(8, |mut world| async move {
         let (node, mut client) = start(&mut world).await;
         let mut producer = begin(&mut client, "transfer", Versions::NEWEST).await;
-        for _ in 0..7 {
+        for _ in 0..70 {
             producer.produce(&mut client, OPEN, 0, &vec!["value".to_owned(); 4096]).await.unwrap().unwrap();
         }
         producer.end(&mut client, false).await.unwrap().unwrap();
         sleep(Duration::from_secs(1)).await;
-        let scraped = node.monitor().scrape().await;
-        let unknown = scraped.iter().filter(|it| it.definition.name == "dohle_group_lag_unknown_partitions");
-        let labels: Vec<_> = unknown.flat_map(|family| &family.samples).map(|it| it.labels.join(" ")).collect();
-        assert_eq!(labels, ["hidden open no-age"]);
+        client.produce(OPEN, 0, &["value".to_owned()]).await.unwrap().unwrap();
+        assert_eq!(series(&node, UNKNOWN).await, ["hidden open no-answer"]);
+        assert_eq!(lags(&mut client, Some(&[HIDDEN]), None).await, ["hidden open=1"]);
     });
 }
 
@@ -252,10 +309,7 @@ fn an_offset_beyond_the_end_is_named_and_its_lag_is_unknown() {
         commit(&mut client, "readers", OPEN, 11).await;
         let topic = describe(&mut client, Some(&["readers"]), Some(&[OPEN])).await.remove(0).topics.remove(0);
         assert_eq!((topic.lag, topic.age_ms, topic.beyond_end_partition_count), (-1, -1, 1));
-        let scraped = node.monitor().scrape().await;
-        let unknown = scraped.iter().filter(|it| it.definition.name == "dohle_group_lag_unknown_partitions");
-        let labels: Vec<_> = unknown.flat_map(|family| &family.samples).map(|it| it.labels.join(" ")).collect();
-        assert_eq!(labels, ["readers open beyond-end"]);
+        assert_eq!(series(&node, UNKNOWN).await, ["readers open beyond-end"]);
     });
 }
 

@@ -104,6 +104,10 @@ impl ReplicaManager {
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a
     /// follower keeps its fetch in flight. Returns false for any other change.
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
+        // Without a leader, no replica misses a record.
+        if image.leader.is_some() {
+            self.log_ends().set_in_sync(partition, image.isr.contains(&self.node_id()));
+        }
         match image.leader.filter(|_| !partition.config().remote_storage_enable) {
             Some(leader) if leader != self.node_id() => {
                 let followed = partition.role.read().follower().map(|follower| follower.followed);

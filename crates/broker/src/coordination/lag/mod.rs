@@ -7,6 +7,7 @@ pub(crate) mod history;
 mod kafka_leaders;
 mod progress;
 pub(crate) mod sampling;
+mod searches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +31,9 @@ use tokio::time::{Instant, timeout_at};
 
 use self::history::LagHistory;
 use self::kafka_leaders::DeniedTopics;
+use self::progress::{CUT_SHORT, LogOffsets, Position};
 pub(crate) use self::progress::{LagSum, PartitionProgress};
-use self::progress::{LogOffsets, Position};
+use self::searches::Searches;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::outbound::peers::BrokerConnections;
 
@@ -43,7 +45,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const METRICS_PARTITIONS_MAX: usize = 10_000;
 /// The number of partitions that one request of a client measures.
 pub(crate) const REQUEST_PARTITIONS_MAX: usize = 200_000;
-/// The number of batches whose headers a leader reads for one request. The ages at further offsets are not known.
+/// The number of batches whose headers a leader reads for one request. The lags at further offsets are not known.
 const BATCHES_MAX: i64 = 20_000;
 
 /// Measures the lag of the groups that this broker coordinates, and keeps its history.
@@ -55,6 +57,7 @@ pub(crate) struct LagMonitor {
     groups: GroupCoordinator,
     share_state: ShareStatePersister,
     denied_topics: DeniedTopics,
+    searches: Mutex<Searches>,
     /// Filled by [`sampling::run`].
     pub(crate) history: Mutex<LagHistory>,
 }
@@ -67,7 +70,8 @@ impl LagMonitor {
         share_state: ShareStatePersister,
     ) -> Self {
         let (image, history) = (Arc::clone(&peers.routes.image), Mutex::new(LagHistory::new(Instant::now())));
-        Self { image, replicas, peers, groups, share_state, denied_topics: DeniedTopics::default(), history }
+        let (denied_topics, searches) = (DeniedTopics::default(), Mutex::default());
+        Self { image, replicas, peers, groups, share_state, denied_topics, searches, history }
     }
 }
 
@@ -92,14 +96,16 @@ pub(crate) async fn measure(
     // With thousands of groups, the loops yield, so that the worker's connections are served in between.
     let (mut measured, mut wanted) = (Vec::new(), WantedOffsets::default());
     for group in fitting {
-        let partitions = group.map(|group| match group.share_partitions.is_empty() {
-            true => committed_positions(image, group),
-            false => started.next().unwrap_or_default(),
+        let partitions = group.map(|group| {
+            let mut partitions = match group.share_partitions.is_empty() {
+                true => committed_positions(image, group),
+                false => started.next().unwrap_or_default(),
+            };
+            monitor.searches.lock().resume(&group.group_id, &mut partitions);
+            partitions
         });
-        for progress in partitions.iter().flatten() {
-            if let Some(offset) = progress.position.asked_offset() {
-                wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition)), Some(offset));
-            }
+        for progress in partitions.iter().flatten().filter(|it| it.position != Position::Unknown) {
+            wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition)), Some(progress.search.reached));
         }
         measured.push(partitions);
         consume_budget().await;
@@ -112,11 +118,13 @@ pub(crate) async fn measure(
         Some((request, response))
     });
     let known: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().flat_map(results).collect();
-    for partitions in measured.iter_mut().flatten() {
-        for progress in partitions {
+    for (group, partitions) in groups.iter().zip(&mut measured) {
+        let Some(partitions) = partitions else { continue };
+        for progress in &mut *partitions {
             let log = known.get(&(progress.topic_id, progress.partition));
-            progress.lag = log.and_then(|log| log.lag_at(progress.position));
+            progress.lag = log.and_then(|log| log.lag_at(progress.position, &mut progress.search));
         }
+        monitor.searches.lock().keep(&group.group_id, partitions, Instant::now());
         consume_budget().await;
     }
     measured
@@ -290,16 +298,17 @@ fn describe_partition(
     }
     // Read first, so that the last stable offset is not past the high watermark.
     let last_stable_offset = partition.last_stable_offset().0;
-    let (log_start_offset, end) = (partition.reader().log_start_offset().0, partition.high_watermark());
-    let mut result =
-        LagPartitionResult { log_start_offset, end_offset: end.0, last_stable_offset, ..Default::default() };
+    let end = partition.high_watermark();
+    let mut result = LagPartitionResult { end_offset: end.0, last_stable_offset, ..Default::default() };
     for offset in offsets.iter().copied().map(Offset) {
         let next = match offset > partition.reader().log_end_offset() {
-            true => NextRecord { offset, age: None },
+            true => NextRecord { offset, age: None, is_cut_short: false },
             false => replicas.next_record(partition, offset, end, batches_left)?,
         };
         result.next_offsets.push(next.offset.0);
-        result.ages_ms.push(next.age.map_or(-1, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)));
+        let unknown = if next.is_cut_short { CUT_SHORT } else { -1 };
+        result.ages_ms.push(next.age.map_or(unknown, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)));
     }
-    Ok(result)
+    // Read last, so that records which were deleted during a search do not pass for markers.
+    Ok(LagPartitionResult { log_start_offset: partition.reader().log_start_offset().min(end).0, ..result })
 }

@@ -8,10 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dohle_metadata::TopicImage;
-use dohle_model::{TopicId, TopicName};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, TopicName};
 use dohle_protocol::messages::describe_lag_response::LagPartitionResult;
 use dohle_share_coordinator::ShareState;
 use dohle_share_partitions::DeliveryState;
+
+use super::searches::Search;
+
+/// A leader's answer in the place of an age if its search was cut short. Any other age that it does not know is -1.
+pub(super) const CUT_SHORT: i64 = -2;
 
 /// Where a group stands in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +47,8 @@ impl Position {
         if offset < 0 { Self::Uncommitted } else { Self::At { offset, finished } }
     }
 
-    /// The offset from which the leader looks for the next record.
-    pub(super) fn asked_offset(self) -> Option<i64> {
+    /// The offset at which the search for the next record begins.
+    pub(super) fn first_offset(self) -> Option<i64> {
         match self {
             Self::Unknown => None,
             Self::Uncommitted => Some(0),
@@ -59,7 +64,9 @@ pub(crate) struct PartitionProgress {
     pub(super) topic_id: TopicId,
     pub(crate) partition: i32,
     pub(super) position: Position,
-    /// `None` if the share coordinator or the leader has not answered.
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    pub(super) search: Search,
+    /// `None` if the share coordinator or the leader has not answered, or if the search has not ended yet.
     pub(crate) lag: Option<PartitionLag>,
 }
 
@@ -77,7 +84,27 @@ pub(crate) struct PartitionLag {
 
 impl PartitionProgress {
     pub(super) fn new(topic: &TopicImage, partition: i32, position: Position) -> Self {
-        Self { topic: topic.name.clone(), topic_id: topic.id, partition, position, lag: None }
+        let leader_epoch = topic.partition(PartitionIndex(partition)).map(|it| it.leader_epoch);
+        let search = Search::at(position.first_offset().unwrap_or(0));
+        Self { topic: topic.name.clone(), topic_id: topic.id, partition, position, leader_epoch, search, lag: None }
+    }
+
+    /// The number of offsets that were deleted before the group has reached them, unless they had no record.
+    pub(crate) fn deleted_unread(&self) -> i64 {
+        let start = self.lag.map(|lag| lag.log_start_offset).filter(|start| *start > self.search.empty_until);
+        start.zip(self.offset()).map_or(0, |(start, offset)| start - offset)
+    }
+
+    /// Whether one offset was deleted that nobody has examined. A group that has read everything often stands at a
+    /// marker.
+    pub(crate) fn may_have_missed_only_a_marker(&self) -> bool {
+        self.deleted_unread() == 1 && !self.search.has_record
+    }
+
+    /// Whether the group has no offset, and all records are from before it was first measured. A member that begins at
+    /// the end has nothing to commit then.
+    pub(crate) fn is_idle_without_commit(&self) -> bool {
+        self.lag.is_some_and(|lag| lag.records.is_none() && Some(lag.high_watermark) == self.search.first_end)
     }
 
     /// The committed offset, or the first one that a share group has not finished.
@@ -101,7 +128,7 @@ impl PartitionProgress {
 pub(crate) struct LagSum {
     /// `None` if the lag is known in no partition.
     pub(crate) records: Option<i64>,
-    /// The greatest age that is known. It is zero only if all lags that are known are zero.
+    /// The greatest age of the lags that are known. `None` if one of them has none.
     pub(crate) age: Option<Duration>,
     /// The partitions for which a coordinator or a leader has not answered.
     pub(crate) unanswered: usize,
@@ -109,6 +136,8 @@ pub(crate) struct LagSum {
     pub(crate) uncommitted: usize,
     /// The partitions whose logs end before the group's offset.
     pub(crate) beyond_end: usize,
+    /// The partitions whose lag is known, but not its age.
+    pub(crate) undated: usize,
     /// The offsets that were deleted before the group has reached them.
     pub(crate) deleted_unread: i64,
 }
@@ -121,16 +150,15 @@ impl LagSum {
                 (None, _) => sum.unanswered += 1,
                 (Some(PartitionLag { records: None, .. }), None) => sum.uncommitted += 1,
                 (Some(PartitionLag { records: None, .. }), Some(_)) => sum.beyond_end += 1,
-                (Some(PartitionLag { records: Some(records), age, log_start_offset, .. }), offset) => {
+                (Some(PartitionLag { records: Some(records), age, .. }), _) => {
                     sum.records = Some(records.saturating_add(sum.records.unwrap_or(0)));
                     sum.age = sum.age.max(age);
-                    let deleted = offset.map_or(0, |offset| log_start_offset.saturating_sub(offset).max(0));
-                    sum.deleted_unread = sum.deleted_unread.saturating_add(deleted);
+                    sum.undated += usize::from(age.is_none());
+                    sum.deleted_unread = sum.deleted_unread.saturating_add(progress.deleted_unread());
                 }
             }
         }
-        // The partitions without lag say nothing about the age in the others.
-        Self { age: sum.age.filter(|age| !age.is_zero() || sum.records == Some(0)), ..sum }
+        Self { age: sum.age.filter(|_| sum.undated == 0), ..sum }
     }
 
     /// The number of partitions that `records` lacks.
@@ -144,8 +172,8 @@ pub(super) struct LogOffsets {
     log_start_offset: i64,
     last_stable_offset: i64,
     end_offset: i64,
-    /// For each offset that was asked for, that of the next record, and its age.
-    next_records: BTreeMap<i64, (i64, Option<Duration>)>,
+    /// For each offset that was asked for, that of the next record, and its age in milliseconds.
+    next_records: BTreeMap<i64, (i64, i64)>,
 }
 
 impl LogOffsets {
@@ -154,16 +182,27 @@ impl LogOffsets {
         let next_record = |(index, offset): (usize, i64)| {
             // Apache Kafka and earlier releases do not look for the next record.
             let next = answer.next_offsets.get(index).copied().unwrap_or(offset.max(log_start_offset));
-            let age_ms = answer.ages_ms.get(index).and_then(|age_ms| u64::try_from(*age_ms).ok());
-            (offset, (next, age_ms.map(|age_ms| Duration::from_millis(age_ms.max(1)))))
+            (offset, (next, answer.ages_ms.get(index).copied().unwrap_or(-1)))
         };
         let next_records = asked.into_iter().enumerate().map(next_record).collect();
         Self { log_start_offset, last_stable_offset, end_offset, next_records }
     }
 
-    pub(super) fn lag_at(&self, position: Position) -> Option<PartitionLag> {
+    /// Advances the `search` for which the leader was asked.
+    pub(super) fn lag_at(&self, position: Position, search: &mut Search) -> Option<PartitionLag> {
         let Self { log_start_offset, last_stable_offset, end_offset: end, .. } = *self;
-        let (next, age) = *self.next_records.get(&position.asked_offset()?)?;
+        let (first, (next, age_ms)) = (position.first_offset()?, *self.next_records.get(&search.reached)?);
+        let age = u64::try_from(age_ms).ok().map(|age_ms| Duration::from_millis(age_ms.max(1)));
+        search.reached = next.max(first);
+        if log_start_offset <= search.empty_until {
+            (search.empty_until, search.has_record) = (search.reached, age.is_some());
+        }
+        if position == Position::Uncommitted {
+            search.first_end.get_or_insert(end);
+        }
+        if age_ms == CUT_SHORT {
+            return None;
+        }
         let records = match position {
             // It is not known which of the finished records lie before the next one, but no more can be left to do
             // than the log has from there on.
@@ -186,7 +225,8 @@ mod tests {
     fn records(position: Position, log_start_offset: i64, next: Option<i64>) -> Option<i64> {
         let next_offsets = Vec::from_iter(next);
         let answer = LagPartitionResult { log_start_offset, end_offset: 100, next_offsets, ..Default::default() };
-        LogOffsets::new(Vec::from_iter(position.asked_offset()), answer).lag_at(position).unwrap().records
+        let first = position.first_offset().unwrap();
+        LogOffsets::new(vec![first], answer).lag_at(position, &mut Search::at(first)).unwrap().records
     }
 
     #[test]

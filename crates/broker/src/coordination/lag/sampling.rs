@@ -69,6 +69,7 @@ async fn sample(monitor: &LagMonitor, position: Position, previous: Option<Posit
     let at = Instant::now();
     let groups = monitor.groups.list_summaries(None).await.ok()?;
     let measured = measure(monitor, &Vec::from_iter(&groups), OFFSETS_MAX).await;
+    monitor.searches.lock().forget_before(at);
     // A high watermark moves a moment after its append, so the first sample at a position may have come too early.
     let mut is_settled = previous == Some(position);
     let (mut lags, mut offset_count) = (Vec::new(), 0);
