@@ -132,10 +132,18 @@ export function testRecords (cluster, url) {
     await cluster.produce('emptied', [{ value: 'old' }, { value: 'older' }])
     await viewer.open('topics/emptied/delete-records')
     await viewer.submit('Review')
+    // The offsets of thousands of partitions would not fit into an address.
+    assert.doesNotMatch(await viewer.main.locator('form[method=post]').getAttribute('action') ?? '', /subject/)
     await cluster.produce('emptied', [{ value: 'new' }])
     await viewer.submit('Delete records')
     await viewer.open('topics/emptied/records')
     await showsOffsets(viewer, [2])
+  })
+
+  viewerTest('the deletion of records from a compacted topic gets no review', url, async viewer => {
+    await cluster.createTopic('only-compacted', '--config', 'cleanup.policy=compact')
+    await viewer.open('topics/only-compacted/delete-records?review=', 400)
+    await viewer.sees('cleanup.policy includes delete')
   })
 
   viewerTest('a produced record, its copy and that of the command are the same', url, async viewer => {

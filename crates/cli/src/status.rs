@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Subcommand;
-use dohle_client::admin::QuorumOutage;
+use dohle_client::admin::{Finding, QuorumOutage};
 use dohle_client::{Admin, ClientError, Cluster, Properties};
 use dohle_protocol::ErrorCode;
 use tokio::runtime::Builder;
@@ -72,9 +72,10 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
 
 /// Returns the text to print, and whether the command succeeds.
 async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), ClientError> {
-    match &options.subject {
-        None if options.wait => overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
-        None => with_outage(admin, Overview::ask(admin).await.map(|overview| overview.shown())).await,
+    let as_of = text::as_of_now();
+    let explained = match &options.subject {
+        None if options.wait => return overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
+        None => return with_outage(admin, Overview::ask(admin).await.map(|overview| overview.shown())).await,
         Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
         Some(Subject::Lag { group }) => explanations::lag(admin, group.as_deref()).await,
         Some(Subject::Transactions { transactional_id }) => {
@@ -82,7 +83,8 @@ async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), C
         }
         Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
         Some(Subject::Clients) => explanations::clients(admin).await,
-    }
+    };
+    explained.map(|(text, is_complete)| (format!("{text}\n{as_of}\n"), is_complete))
 }
 
 /// Adds to a bad report why no controller is active. A controller tells that, too, which has no report to give.
@@ -92,10 +94,17 @@ async fn with_outage(admin: &Admin, shown: Result<(String, bool), ClientError>) 
         return shown;
     }
     let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else { return shown };
-    let report = shown.map(|(text, _)| text + "\n").unwrap_or_default();
     let sentences = format!("{cause} {advice}").replace(". ", ".\n");
     let lines = sentences.lines().map(|sentence| format!("  {}\n", printable(sentence)));
-    Ok((format!("{report}the metadata quorum\n{}", lines.collect::<String>()), false))
+    // The node knows which voters are missing, so its advice replaces the general one.
+    let (lines, general) =
+        (lines.collect::<String>(), format!("  {}\n", Finding::NoActiveController { error: None }.advice()));
+    let text = match shown {
+        Ok((report, _)) if report.contains(&general) => report.replace(&general, &lines),
+        Ok((report, _)) => format!("{report}\nthe metadata quorum\n{lines}"),
+        Err(_) => format!("the metadata quorum\n{lines}"),
+    };
+    Ok((text, false))
 }
 
 /// Replaces the broker's message where that would not name the cause.

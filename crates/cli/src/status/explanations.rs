@@ -145,7 +145,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, b
             let age =
                 it.age.map(|age| if age.is_zero() { "0 s".to_owned() } else { format!("{sign}{}", rounded_time(age)) });
             let records = it.records.filter(|records| *records > 0 || !is_partial);
-            rows.push([id.clone(), place, amount(records, is_partial), amount(age, is_partial)]);
+            rows.push([id.clone(), place, amount(records, is_partial), amount(age, is_partial || it.lacks_an_age)]);
         };
         for (name, topic) in &lag.topics {
             match group {

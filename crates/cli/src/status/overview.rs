@@ -11,13 +11,14 @@ use tokio::time::{Instant, sleep};
 use super::migration;
 use super::report::{findings, report, unknown_transactions};
 use super::steps::Migration;
-use super::text::printable;
+use super::text::{as_of_now, printable};
 
 /// The time between two examinations of the cluster.
 const WAIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of a cluster, and that of its migration from Apache Kafka if there is one.
 pub(super) struct Overview {
+    as_of: String,
     health: ClusterHealth,
     builds: BTreeMap<i32, String>,
     migration: Option<Migration>,
@@ -25,15 +26,16 @@ pub(super) struct Overview {
 
 impl Overview {
     pub(super) async fn ask(admin: &Admin) -> Result<Self, ClientError> {
-        let health = admin.describe_health().await?;
+        let (as_of, health) = (as_of_now(), admin.describe_health().await?);
         let programs = admin.describe_programs(&health).await;
         let migration = migration::observe(&health, &programs);
-        Ok(Self { health, builds: programs.builds, migration })
+        Ok(Self { as_of, health, builds: programs.builds, migration })
     }
 
     /// Returns the text to print, and whether all is well as far as the user may see.
     pub(super) fn shown(&self) -> (String, bool) {
         let (text, is_healthy) = report(&self.health, &self.builds, &self.waiting_voters());
+        let text = format!("cluster {} {}\n\n{text}", self.health.id, self.as_of);
         let Some(migration) = &self.migration else { return (text, is_healthy) };
         let (section, may_go_on) = migration::section(migration, &self.health);
         (text + &section, is_healthy && may_go_on)
@@ -88,15 +90,25 @@ mod tests {
     use super::*;
     use crate::status::report::tests::{healthy, two_sites};
 
+    fn overview(health: ClusterHealth) -> Overview {
+        Overview { as_of: as_of_now(), health, builds: BTreeMap::new(), migration: None }
+    }
+
+    #[test]
+    fn report_begins_with_its_cluster_and_its_time() {
+        let (text, _) = overview(healthy()).shown();
+        assert!(text.starts_with("cluster c as of 2") && text.contains(" UTC\n\nBROKER"), "{text}");
+    }
+
     #[test]
     fn bad_spread_over_racks_is_not_waited_for() {
-        let overview = Overview { health: two_sites(&[&[1, 2, 3, 4]]), builds: BTreeMap::new(), migration: None };
+        let overview = overview(two_sites(&[&[1, 2, 3, 4]]));
         assert_eq!((overview.shown().1, overview.obstacle()), (true, None));
     }
 
     #[test]
     fn coordinator_that_does_not_report_is_waited_for_without_a_migration() {
-        let mut overview = Overview { health: healthy(), builds: BTreeMap::new(), migration: None };
+        let mut overview = overview(healthy());
         assert_eq!(overview.obstacle(), None);
         overview.health.silent_on_transactions.push((2, ClientError::TimedOut("late".to_owned())));
         let reason = overview.obstacle().unwrap();

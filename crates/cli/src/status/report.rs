@@ -19,8 +19,7 @@ const STREAMS_GROUPS_MAX: usize = 10;
 /// `builds` has the version and the commit of each broker that has told them.
 pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, waiting: &[i32]) -> (String, bool) {
     let findings = findings(cluster, waiting);
-    let mut text = format!("cluster {}\n\n", cluster.id);
-    text.push_str(&table(&brokers(cluster)));
+    let mut text = table(&brokers(cluster));
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
         text.push_str(&table(&controllers_table(&quorum.controllers(), waiting)));
@@ -302,8 +301,6 @@ pub(super) mod tests {
     #[test]
     fn healthy_cluster_fits_on_a_screen() {
         let expected = "\
-cluster c
-
 BROKER  ADDRESS     STATE  LEADS  REPLICAS  DATA
 1       node1:9092  up     1      1         1.2 MB in /data, 53 GB free
 2       node2:9092  up     0      1
@@ -376,7 +373,9 @@ no problems
         cluster.brokers[1].state = silence();
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy && text.contains("in-sync replicas of 1 partition are unknown"), "{text}");
-        assert!(text.contains("- broker 2 is down: no answer"), "{text}");
+        assert!(text.contains("\nproblems\n- no active controller"), "{text}");
+        assert!(text.contains("- broker 2 is down: no answer\n  Start a majority"), "{text}");
+        assert_eq!(cluster.problems(cluster.findings()).len(), 1, "{text}");
     }
 
     #[test]

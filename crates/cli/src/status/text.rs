@@ -2,6 +2,15 @@
 
 use std::fmt::{Display, Write};
 
+use chrono::DateTime;
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
+
+/// Dates what is asked from now on, because a report may be read much later.
+pub(super) fn as_of_now() -> String {
+    format!("as of {}", DateTime::from_timestamp(LiveClock.now_ms() / 1000, 0).unwrap_or_default())
+}
+
 /// Escapes the characters that a terminal would act on, or that change the direction of the text. Clients choose their
 /// own names.
 pub(crate) fn printable(text: &str) -> String {

@@ -34,6 +34,8 @@ pub struct Lag {
     pub records: Option<i64>,
     /// The age of that record, and zero if there is none. `None` if it is not known.
     pub age: Option<Duration>,
+    /// Whether a partition has a lag of unknown age, so that `age` is a lower bound.
+    pub lacks_an_age: bool,
     /// The number of partitions that are not counted, because their lag is not known. It includes the next two.
     pub unknown_partition_count: usize,
     /// The partitions with records in which the group has no offset, although it subscribes to them.
@@ -57,6 +59,7 @@ impl Lag {
         Self {
             records,
             age,
+            lacks_an_age: records > Some(0) && age.is_none(),
             unknown_partition_count: records.is_none().into(),
             uncommitted_partition_count: (is_named && offset.is_none()).into(),
             beyond_end_partition_count: (is_named && offset.is_some()).into(),
@@ -89,6 +92,7 @@ impl std::iter::Sum for Lag {
         let sum = lags.fold(Self::default(), |sum, lag| Self {
             records: lag.records.map(|records| records.saturating_add(sum.records.unwrap_or(0))).or(sum.records),
             age: sum.age.max(lag.age),
+            lacks_an_age: sum.lacks_an_age || lag.lacks_an_age,
             unknown_partition_count: sum.unknown_partition_count + lag.unknown_partition_count,
             uncommitted_partition_count: sum.uncommitted_partition_count + lag.uncommitted_partition_count,
             beyond_end_partition_count: sum.beyond_end_partition_count + lag.beyond_end_partition_count,
@@ -119,8 +123,8 @@ impl LagFinding {
     pub fn advice(self) -> &'static str {
         match self {
             Self::DeletedUnread(_) => {
-                "The group will never get them. Raise the topic's retention, or make the group faster. Consumers go on \
-                 where auto.offset.reset says, which by default skips the remaining records, too."
+                "The count includes the markers of transactions. Raise the topic's retention, or make the group faster. \
+                 Consumers go on where auto.offset.reset says, which by default skips the remaining records, too."
             }
             Self::BeyondEnd(_) => {
                 "The log has lost records, or the offset was meant for another one. The group may skip the records \
@@ -130,7 +134,10 @@ impl LagFinding {
                 "The lag there is unknown. A member may hang at its first record, or have begun at the end and received \
                  nothing yet."
             }
-            Self::Unanswered(_) => "A leader is missing, has just been elected, or has not answered within a second.",
+            Self::Unanswered(_) => {
+                "A leader is missing, has just been elected, has not answered within a second, or is still looking for \
+                 the next record."
+            }
         }
     }
 }
@@ -139,7 +146,7 @@ impl fmt::Display for LagFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::DeletedUnread(count) => {
-                write!(f, "the group has missed {}, deleted before it got there", counted(count, "record"))
+                write!(f, "the group has missed up to {}, deleted before it got there", counted(count, "record"))
             }
             Self::BeyondEnd(count) => {
                 write!(f, "the offset is beyond the end of the log in {}", counted(count, "partition"))
@@ -309,6 +316,7 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
     let sum = Lag {
         records: known(topic.lag),
         age: time_in(topic.age_ms),
+        lacks_an_age: topic.lag > 0 && topic.age_ms < 0,
         unknown_partition_count: count(topic.unknown_partition_count),
         uncommitted_partition_count: count(topic.uncommitted_partition_count),
         beyond_end_partition_count: count(topic.beyond_end_partition_count),
@@ -341,5 +349,6 @@ mod tests {
         assert_eq!([lag(Some(0), Some(0)), lag(Some(4), None)].into_iter().sum::<Lag>(), lag(Some(4), None));
         assert_eq!([lag(Some(0), Some(0))].into_iter().sum::<Lag>(), lag(Some(0), Some(0)));
         assert_eq!([lag(Some(0), Some(0)), lag(None, None)].into_iter().sum::<Lag>().age, None);
+        assert!([lag(Some(1), Some(5)), lag(Some(4), None)].into_iter().sum::<Lag>().lacks_an_age);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dohle_protocol::messages::DescribeClusterRequest;
 use futures_util::future::{join, join_all, select_ok};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Admin, BrokerDown, ClusterDescription, Finding, QuorumInfo, rounded_time};
 use crate::cluster::{Cluster, Node, Route};
@@ -121,6 +121,15 @@ impl Admin {
     /// # Errors
     /// If no broker answers.
     pub async fn describe_liveness(&self, patience: Option<Duration>) -> Result<Liveness, ClientError> {
+        self.describe_liveness_reporting(patience, || {}).await
+    }
+
+    /// Like [`describe_liveness`](Self::describe_liveness), and calls `on_answer` when the first broker has answered.
+    pub async fn describe_liveness_reporting(
+        &self,
+        patience: Option<Duration>,
+        on_answer: impl FnOnce(),
+    ) -> Result<Liveness, ClientError> {
         let cluster = &self.cluster.without_retries();
         let (mut described, time) = match patience {
             None => (describe(cluster, Route::Any, cluster.api_timeout()).await?.0, cluster.api_timeout()),
@@ -129,6 +138,7 @@ impl Admin {
                 (described, (taken * ROUND_TRIPS).clamp(patience, patience * PATIENCE_FACTOR_MAX))
             }
         };
+        on_answer();
         described.nodes.sort_by_key(|node| node.id);
         let asked = described.nodes.into_iter().map(|node| async move {
             if node.is_fenced {
@@ -167,17 +177,17 @@ impl Admin {
     }
 }
 
-/// Asks the usual broker. If that one hangs, all known brokers are asked at once.
+/// Asks the usual broker. If that one is late, all known brokers are asked, too.
 async fn describe_at_any(cluster: &Cluster, patience: Duration) -> Result<(ClusterDescription, Duration), ClientError> {
     let known = cluster.known_node_ids();
     if known.len() < 2 {
         return describe(cluster, Route::Any, cluster.api_timeout()).await;
     }
-    if let Ok(described) = describe(cluster, Route::Any, patience).await {
-        return Ok(described);
-    }
     let routes = known.into_iter().map(Route::Node).chain([Route::Any]);
     let attempts = routes.map(|route| async move {
+        if route != Route::Any {
+            sleep(patience / 4).await;
+        }
         let described = describe(cluster, route, patience * PATIENCE_FACTOR_MAX).await?;
         cluster.prefer(described.0.nodes.iter().filter(|node| route == Route::Node(node.id)));
         Ok(described)

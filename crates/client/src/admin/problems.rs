@@ -5,7 +5,7 @@ use super::{ClusterHealth, Finding, PartitionHealth, Severity};
 /// Findings that have one remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// One finding, or one for each broker that is down. Never empty.
+    /// One finding, or one for each broker that is down, after the lack of a controller. The first has the remedy.
     pub causes: Vec<Finding>,
     /// What ends with these causes.
     pub consequences: Vec<Finding>,
@@ -31,7 +31,7 @@ impl Problem {
     }
 
     fn is_about_absence(&self) -> bool {
-        matches!(self.causes[0], Finding::BrokerDown { .. } | Finding::BrokersUnreachable { .. })
+        matches!(self.causes.last(), Some(Finding::BrokerDown { .. } | Finding::BrokersUnreachable { .. }))
     }
 }
 
@@ -41,9 +41,11 @@ impl ClusterHealth {
     pub fn problems(&self, findings: Vec<Finding>) -> Vec<Problem> {
         let mut problems = Vec::<Problem>::new();
         for finding in findings {
-            let is_down = |finding: &Finding| matches!(finding, Finding::BrokerDown { .. });
+            let is_down = |it: &Finding| matches!(it, Finding::BrokerDown { .. } | Finding::NoActiveController { .. });
             if let Some(same) = problems.iter_mut().find(|it| is_down(&finding) && is_down(&it.causes[0])) {
-                same.causes.push(finding);
+                // These brokers are often the missing controllers. If they are not, they cannot start without them.
+                let is_first = matches!(finding, Finding::NoActiveController { .. });
+                same.causes.insert(if is_first { 0 } else { same.causes.len() }, finding);
             } else if let Some(cause) = problems.iter_mut().find(|problem| self.explains(problem, &finding)) {
                 cause.consequences.push(finding);
             } else {

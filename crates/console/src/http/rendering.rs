@@ -128,6 +128,7 @@ fn error_page(visit: &Visit, error: &PageError) -> Page {
     let title = match error.status {
         StatusCode::NOT_FOUND => "Not found",
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "Not allowed",
+        StatusCode::FAILED_DEPENDENCY => "The change is incomplete",
         StatusCode::TOO_MANY_REQUESTS => "The console is busy",
         StatusCode::NOT_IMPLEMENTED => "This cluster cannot do that",
         StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {

@@ -99,6 +99,11 @@ impl PageError {
         Self::new(StatusCode::TOO_MANY_REQUESTS, message)
     }
 
+    /// A part of a change was made, or may have been, and the rest has failed.
+    pub(crate) fn partial(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FAILED_DEPENDENCY, message)
+    }
+
     /// Names the permission that the viewer lacks, if this is a denial. Brokers do not.
     pub(crate) fn needing(self, permission: &str) -> Self {
         match self.status {

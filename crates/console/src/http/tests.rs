@@ -1,4 +1,4 @@
-//! The security rules of the server, as a browser meets them. The pages are stand-ins, and never connect to a broker.
+//! The security rules of the server, as a browser meets them. Most pages are stand-ins, and none reaches a broker.
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -14,6 +14,7 @@ use futures_util::stream::{self, StreamExt as _};
 use maud::html;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 
 use super::{Event, Notice, PageError, PageResult, Request, Response, Route};
 use crate::settings::tests::read;
@@ -29,15 +30,17 @@ async fn show(request: Request) -> PageResult {
 
 async fn change(request: Request) -> PageResult {
     request.viewer().state::<AtomicUsize>().fetch_add(1, Ordering::Relaxed);
+    request.viewer().state::<Notify>().notify_one();
+    if request.form().has("partial") {
+        return Err(PageError::partial("One of two was changed."));
+    }
     let notice = Notice { text: format!("Changed {}.", request.form().required("value")?), command: None };
     Ok(Response::Redirect(request.path(), Some(notice)))
 }
 
 /// Answers once a change has been made.
 async fn late(request: Request) -> PageResult {
-    while request.viewer().state::<AtomicUsize>().load(Ordering::Relaxed) == 0 {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    request.viewer().state::<Notify>().notified().await;
     Err(PageError::not_found("at last"))
 }
 
@@ -441,6 +444,27 @@ async fn form_takes_effect_once_however_often_it_is_sent() {
         send(other).await;
     }
     assert!(get(&console, "/things/a", &[]).await.0.contains("changes: 3"));
+}
+
+#[tokio::test]
+async fn form_that_has_taken_effect_in_part_is_not_applied_again() {
+    let console = start(Identity::Anonymous, "");
+    for expected in [424, 409] {
+        assert_eq!(post(&console, "/things/a", &[], "form-id=1&partial=").await.status(), expected);
+    }
+    assert!(get(&console, "/things/a", &[]).await.0.contains("changes: 1"));
+}
+
+#[tokio::test]
+async fn pages_do_not_wait_for_the_timeouts_of_a_cluster_that_hangs() {
+    let (silent, mut properties) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Properties::default());
+    properties.set("bootstrap.servers", &silent.local_addr().unwrap().to_string());
+    let cluster = ClusterAccess::new(properties, Identity::Anonymous, None);
+    let console = Console::start_with(read("listener=127.0.0.1:0").unwrap(), cluster, crate::pages::routes).unwrap();
+    let (topics, overview) = tokio::join!(get(&console, "/topics", &[]), get(&console, "/overview", &[]));
+    for page in [topics.0, overview.0] {
+        assert!(page.contains("No broker has answered within 1.6s") && !page.contains("cannot reach"), "{page}");
+    }
 }
 
 #[tokio::test]

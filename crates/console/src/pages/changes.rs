@@ -16,7 +16,7 @@ use crate::ui::{self, Confirmation, Emphasis, Form, Page, Tone};
 /// The field of a query that leads from the form to the review.
 const REVIEW: &str = "review";
 /// The field that carries the [`Change::subject`] from the review to the change.
-pub(super) const SUBJECT: &str = "subject";
+const SUBJECT: &str = "subject";
 /// Brokers learn of a change shortly after the controller has confirmed it. The next page waits at most this long for
 /// that.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(2);
@@ -122,25 +122,36 @@ async fn prepare<C: Change>(request: Request) -> PageResult {
         html! { (ui::notice(Tone::Info, "This console is read-only", "It makes no changes.")) (command) }
     } else {
         // The values travel in the address, because a browser would rewrite the line breaks in a hidden field.
-        let action = request.current_url().with(REVIEW, "").without(SUBJECT);
-        let action = change.subject().into_iter().fold(action, |url, subject| url.with(SUBJECT, subject)).to_string();
+        let action = request.current_url().with(REVIEW, "").without(SUBJECT).to_string();
+        // The subject has none, and may be too long for an address.
+        let body = html! { (change.consequences()) @if let Some(it) = change.subject() { (ui::hidden(SUBJECT, it)) } };
         let cancel = if has_form { request.current_url().without(REVIEW) } else { C::origin(&request) }.to_string();
-        html! { (Confirmation { action, body: change.consequences(), command, emphasis: C::EMPHASIS, label: C::LABEL, cancel }) }
+        html! { (Confirmation { action, body, command, emphasis: C::EMPHASIS, label: C::LABEL, cancel }) }
     };
     Ok(C::page(&request, body).into())
 }
 
 async fn apply<C: Change>(request: Request) -> PageResult {
     let values = if request.query().has(REVIEW) { request.query() } else { request.form() };
-    let applied = async {
+    let checked = async {
         let change = C::parse(&request, values).await?;
-        check_subject(values, change.subject().as_deref())?;
-        change.apply(&request).await.map(|()| change)
+        check_subject(reviewed_subject(&request), change.subject().as_deref()).map(|()| change)
     };
-    let change = match applied.await {
+    let change = match checked.await {
         Ok(change) => change,
         Err(error) => return reject::<C>(&request, values, error),
     };
+    match change.apply(&request).await {
+        Ok(()) => {}
+        // The viewer and the log must learn what may have been changed, and a form would invite a second attempt.
+        Err(error) if error.status.is_server_error() || error.status == StatusCode::FAILED_DEPENDENCY => {
+            return Err(PageError {
+                message: format!("{error} The intended result was: {}", change.outcome()),
+                ..error
+            });
+        }
+        Err(error) => return reject::<C>(&request, values, error),
+    }
     let visible = async {
         while !change.is_visible(request.admin()).await {
             sleep(VISIBLE_CHECK_INTERVAL).await;
@@ -154,9 +165,14 @@ async fn apply<C: Change>(request: Request) -> PageResult {
     Ok(Response::Redirect(next, Some(Notice { text: change.outcome(), command: change.command(&request) })))
 }
 
+/// The [`Change::subject`] that the review has shown. The pages of earlier releases have it in the address.
+pub(super) fn reviewed_subject(request: &Request) -> Option<&str> {
+    request.form().get(SUBJECT).or_else(|| request.query().get(SUBJECT))
+}
+
 /// Refuses a change of something other than the review has shown.
-fn check_subject(values: &Parameters, present: Option<&str>) -> Result<(), PageError> {
-    match values.get(SUBJECT) {
+fn check_subject(reviewed: Option<&str>, present: Option<&str>) -> Result<(), PageError> {
+    match reviewed {
         Some(reviewed) if Some(reviewed) != present => Err(PageError::new(
             StatusCode::CONFLICT,
             "The cluster has changed since the review, so nothing was done. Review the change again.",
@@ -184,9 +200,8 @@ mod tests {
 
     #[test]
     fn change_applies_only_to_what_the_review_has_shown() {
-        let reviewed = Parameters::parse(b"review=&subject=1").unwrap();
-        assert!(check_subject(&reviewed, Some("1")).is_ok());
-        assert_eq!(check_subject(&reviewed, Some("2")).unwrap_err().status, StatusCode::CONFLICT);
-        assert!(check_subject(&Parameters::default(), Some("2")).is_ok());
+        assert!(check_subject(Some("1"), Some("1")).is_ok());
+        assert_eq!(check_subject(Some("1"), Some("2")).unwrap_err().status, StatusCode::CONFLICT);
+        assert!(check_subject(None, Some("2")).is_ok());
     }
 }

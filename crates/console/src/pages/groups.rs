@@ -69,7 +69,7 @@ pub(crate) fn lag_records(lag: Lag) -> Markup {
         Some(0) => ui::muted("0"),
         Some(records) => ui::number(records),
     };
-    html! { (amount) @if lag.deleted_unread > 0 { (ui::remark(ui::toned(Tone::Warning, html! { (ui::number(lag.deleted_unread)) " missed" }))) } }
+    html! { (amount) @if lag.deleted_unread > 0 { (ui::remark(ui::toned(Tone::Warning, html! { "up to " (ui::number(lag.deleted_unread)) " missed" }))) } }
 }
 
 /// The age of the oldest record that a group has yet to process.
@@ -80,7 +80,7 @@ pub(crate) fn lag_age(lag: Lag, is_estimated: bool) -> Markup {
         Some(age) if age.is_zero() && lag.unknown_partition_count > 0 => ui::unknown(),
         Some(age) if age.is_zero() => ui::muted(ui::duration(age)),
         Some(age) => {
-            let text = html! { @if lag.unknown_partition_count > 0 { "≥ " } @else if is_estimated { "≈ " } (ui::duration(age)) };
+            let text = html! { @if lag.unknown_partition_count > 0 || lag.lacks_an_age { "≥ " } @else if is_estimated { "≈ " } (ui::duration(age)) };
             if age >= NOTABLE_AGE { ui::toned(Tone::Warning, text) } else { text }
         }
     }

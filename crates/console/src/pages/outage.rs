@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_client::ClientError;
 use dohle_client::admin::{Finding, Liveness};
 use hyper::StatusCode;
 use maud::{Markup, html};
@@ -19,11 +20,13 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
     let earlier = match request.viewer().liveness().await {
         Ok(liveness) => liveness,
-        Err(error) if error.is_temporary() => return Err(error.into()),
+        Err(error) if error.is_temporary() => return Err(unreachable(&request, &error)),
         // The cluster may be too old for the question. Any other cause fails the page, too.
         Err(_) => return page(request).await,
     };
-    let (shown, liveness) = in_view_of(&request, earlier, |request, _| page(request)).await;
+    let (shown, liveness) = in_view_of(&request, earlier, |request, _| page(request))
+        .await
+        .map_err(|error| unreachable(&request, &error))?;
     match shown {
         Ok(Response::Page(page)) => Ok(page.outage(notice(&request, &liveness)).into()),
         Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE && liveness.is_in_doubt() => Err(PageError {
@@ -34,29 +37,36 @@ pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
     }
 }
 
+fn unreachable(request: &Request, error: &ClientError) -> PageError {
+    let (cause, servers) = (ui::capitalized(error.message()), request.bootstrap_servers());
+    let message = format!("{}. Check that a broker runs at {servers}.", cause.trim_end_matches('.'));
+    PageError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+}
+
 /// Runs `read` without the nodes that have not answered. If one falls silent meanwhile, `read` may be waiting for it,
-/// and begins again. Returns its result, and the answers of the nodes on which that rests.
+/// and begins again. Returns its result, and the answers of the nodes on which that rests, unless all fall silent.
 pub(super) async fn in_view_of<F: Future>(
     request: &Request,
     earlier: Arc<Liveness>,
     read: impl Fn(Request, Arc<Liveness>) -> F,
-) -> (F::Output, Arc<Liveness>) {
+) -> Result<(F::Output, Arc<Liveness>), ClientError> {
     let read = async |liveness: Arc<Liveness>| {
         (read(request.clone().in_view_of(Arc::clone(&liveness)), Arc::clone(&liveness)).await, liveness)
     };
     let was_sure = !earlier.is_in_doubt();
     let later = tokio::select! {
         biased;
-        result = read(earlier) => return result,
-        later = next_doubt(request), if was_sure => later,
+        result = read(earlier) => return Ok(result),
+        later = next_doubt(request), if was_sure => later?,
     };
-    read(later).await
+    Ok(read(later).await)
 }
 
-async fn next_doubt(request: &Request) -> Arc<Liveness> {
+async fn next_doubt(request: &Request) -> Result<Arc<Liveness>, ClientError> {
     loop {
         sleep(RECHECK_INTERVAL).await;
-        if let Some(liveness) = request.viewer().liveness().await.ok().filter(|it| it.is_in_doubt()) {
+        let liveness = request.viewer().liveness().await;
+        if liveness.as_ref().map_or_else(ClientError::is_temporary, |it| it.is_in_doubt()) {
             return liveness;
         }
     }

@@ -56,11 +56,11 @@ async fn state(request: &Request) -> Markup {
             join3(admin.describe_health_briefly(&liveness), moves, Activity::read(&request)).await;
         Ok::<_, ClientError>((cluster?, moves, activity))
     };
-    let read = async { super::outage::in_view_of(request, request.viewer().liveness().await?, examine).await.0 };
+    let read = async { super::outage::in_view_of(request, request.viewer().liveness().await?, examine).await?.0 };
     let (cluster, moves, activity) = match read.await {
         Ok(read) => read,
         Err(error) => {
-            let advice = html! { p { (error.message()) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } "." } };
+            let advice = html! { p { (ui::capitalized(error.message())) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } "." } };
             return ui::notice(Tone::Bad, "The cluster does not answer", advice);
         }
     };

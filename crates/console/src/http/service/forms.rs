@@ -55,18 +55,24 @@ where
             return earlier.map(|(url, notice)| Response::Redirect(url, notice));
         }
         let result = page(request).await;
-        let user = viewer.user();
+        let (user, reason) = (viewer.user(), result.as_ref().err().map(|error| error.message.as_str()));
         *outcome = match &result {
             Ok(Response::Redirect(url, notice)) => {
                 let change = notice.as_ref().map(|notice| notice.text.as_str());
                 tracing::info!(user, path, change, "a viewer of the console has made a change");
                 Some(Ok((url.clone(), notice.clone())))
             }
-            Ok(Response::Rejected(status, _)) | Err(PageError { status, .. }) if status.is_server_error() => {
-                tracing::info!(user, path, %status, "a change in the console has failed, and may have taken effect");
+            Ok(Response::Rejected(status, _)) | Err(PageError { status, .. })
+                if status.is_server_error() || *status == StatusCode::FAILED_DEPENDENCY =>
+            {
+                tracing::info!(user, path, %status, reason, "a change in the console has failed, and may have taken effect");
                 let message = "This form has been sent before, and that has failed. It may still have taken effect, so \
                                check that before you fill it in again.";
                 Some(Err(PageError::new(StatusCode::CONFLICT, message)))
+            }
+            Ok(Response::Rejected(status, _)) | Err(PageError { status, .. }) => {
+                tracing::info!(user, path, %status, reason, "a change in the console was refused");
+                None
             }
             _ => None,
         };

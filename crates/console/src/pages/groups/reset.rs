@@ -83,12 +83,14 @@ async fn plan(group: &Group<'_>, input: &ResetInput) -> Result<OffsetResetPlan, 
 
 async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
     let (admin, count) = (group.request.admin(), offsets.len());
+    let topic_count = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| topic)).len();
     let refusal = |error: ClientError| {
         // These concern single partitions, or leave open whether the request has arrived.
-        let is_partial = error.is_temporary() || error.code() == Some(ErrorCode::TopicAuthorizationFailed);
+        let is_partial =
+            error.is_temporary() || (topic_count > 1 && error.code() == Some(ErrorCode::TopicAuthorizationFailed));
         let error = change_error(error);
         match is_partial && count > 1 {
-            true => PageError::new(error.status, format!("{} Some of the offsets may have been set.", error.message)),
+            true => PageError::partial(format!("{} Some of the offsets may have been set.", error.message)),
             false => error,
         }
     };
@@ -102,7 +104,8 @@ async fn alter(group: &Group<'_>, offsets: Offsets) -> Result<(), PageError> {
     let Some(((topic, index), error)) = failed.first() else { return Ok(()) };
     let PageError { status, message } = error.clone().into();
     let set = count - failed.len();
-    Err(PageError::new(status, format!("{set} of {count} offsets were set. {topic}-{index} has failed: {message}")))
+    let message = format!("{set} of {count} offsets were set. {topic}-{index} has failed: {message}");
+    Err(if set > 0 { PageError::partial(message) } else { PageError::new(status, message) })
 }
 
 fn command(group: &Group<'_>, input: &ResetInput) -> Vec<String> {

@@ -8,10 +8,12 @@ use dohle_protocol::ErrorCode;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::{change_page, describe, topic_error, topic_url};
+use super::{change_page, describe, settings, topic_error, topic_url};
 use crate::http::{PageError, Parameters, Request, Url};
-use crate::pages::changes::{self, Change, SUBJECT};
+use crate::pages::changes::{self, Change};
 use crate::ui::{self, Emphasis, Page};
+
+const ONLY_COMPACTED: &str = "Records can be deleted only if the topic's cleanup.policy includes delete.";
 
 pub(super) struct RecordDeletion {
     topic: String,
@@ -47,9 +49,7 @@ fn reviewed_offsets(subject: &str) -> Option<BTreeMap<i32, i64>> {
 
 fn refusal(error: ClientError) -> PageError {
     match error.code() {
-        Some(ErrorCode::PolicyViolation) => {
-            PageError::invalid("Records can be deleted only if the topic's cleanup.policy includes delete.")
-        }
+        Some(ErrorCode::PolicyViolation) => PageError::invalid(ONLY_COMPACTED),
         _ => PageError::from(error).needing("Delete on the topic"),
     }
 }
@@ -85,6 +85,12 @@ impl Change for RecordDeletion {
         if topic.is_internal {
             return Err(PageError::invalid("The records of an internal topic cannot be deleted."));
         }
+        // A viewer may be allowed to delete records, but not to see the settings. The leaders refuse the change then.
+        let configs = settings::describe(admin, name).await.unwrap_or_default();
+        let policy = configs.iter().find(|it| it.name == "cleanup.policy").and_then(|it| it.value.as_deref());
+        if policy.is_some_and(|policy| policy.contains("compact") && !policy.contains("delete")) {
+            return Err(PageError::invalid(ONLY_COMPACTED));
+        }
         let indexes =
             topic.partitions.iter().map(|it| it.index).filter(|index| partition.is_none_or(|it| it == *index));
         let partitions: BTreeSet<_> = indexes.map(|index| (name.to_owned(), index)).collect();
@@ -94,7 +100,7 @@ impl Change for RecordDeletion {
         let listed = async |spec| admin.list_all_offsets(&partitions, spec).await.map_err(|it| topic_error(name, it));
         let (starts, ends) = (listed(OffsetSpec::Earliest).await?, listed(OffsetSpec::Latest).await?);
         // The records that have arrived since the review stay.
-        let reviewed = values.get(SUBJECT).and_then(reviewed_offsets);
+        let reviewed = changes::reviewed_subject(request).and_then(reviewed_offsets);
         let mut ranges = BTreeMap::new();
         for (partition, end) in ends {
             let (index, start) = (partition.1, starts[&partition]);
@@ -144,10 +150,10 @@ impl Change for RecordDeletion {
         match results.into_iter().find_map(|((_, index), result)| Some((index, refusal(result.err()?)))) {
             None => Ok(()),
             Some((_, error)) if done == 0 => Err(error),
-            Some((index, error)) => Err(PageError::new(
-                hyper::StatusCode::BAD_GATEWAY,
-                format!("Records were deleted in only {}. Partition {index}: {error}", ui::count(done, "partition")),
-            )),
+            Some((index, error)) => Err(PageError::partial(format!(
+                "Records were deleted in only {}. Partition {index}: {error}",
+                ui::count(done, "partition")
+            ))),
         }
     }
 
