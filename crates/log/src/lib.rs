@@ -70,6 +70,6 @@ pub use replacement::ReplacementFolder;
 pub use retention::RemovedFiles;
 pub use strays::StrayPartition;
 pub use transaction_index::AbortedTransaction;
-pub use truncated_records::{KeptTruncation, TruncatedFolder, TruncationKeeper};
+pub use truncated_records::{KeptTruncation, TruncatedFolder, TruncationCause, TruncationKeeper};
 pub use verification::{CheckedAmount, Finding, StoredLog, StoredLogs};
 pub use waiting::Waiting;

@@ -464,7 +464,8 @@ impl PartitionLog {
         self.reader.log_start_offset.fetch_min(end.0, Ordering::AcqRel);
         self.reader.segments.store(Arc::new(segments));
         if let Some(keeper) = keeper {
-            keeper.keep(&self.folder, &active, end, &gone)?;
+            // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
+            keeper.keep(&self.folder, Some((&active, end)), gone.iter().rev())?;
         }
         active.truncate_to(end)?;
         for segment in &gone {

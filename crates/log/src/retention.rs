@@ -10,6 +10,7 @@ use dohle_seams::Fault;
 
 use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
+use crate::truncated_records::TruncationKeeper;
 
 /// Renamed files that are no longer part of the log, to be deleted after `file.delete.delay.ms`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +24,19 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn delete_old_segments(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<RemovedFiles> {
+        self.remove_old_segments(high_watermark, now_ms, None)
+    }
+
+    /// Like [`Self::delete_old_segments`], but gives `keeper` the segments that still had readable records.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn remove_old_segments(
+        &mut self,
+        high_watermark: Offset,
+        now_ms: i64,
+        mut keeper: Option<&mut TruncationKeeper>,
+    ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
         let mut count = self.deletable(&segments, high_watermark, now_ms)?;
         if count == 0 {
@@ -40,7 +54,7 @@ impl PartitionLog {
         let segments = Arc::clone(&self.reader.segments.load());
         let (gone, kept) = segments.split_at(count);
         let start = kept[0].base_offset();
-        self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel);
+        let former_start = Offset(self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel));
         self.reader.segments.store(Arc::new(kept.to_vec()));
         if let Err(error) = self.reader.change_epochs(|epochs| epochs.trim_to(start)) {
             // The next flush writes them or fails.
@@ -48,7 +62,11 @@ impl PartitionLog {
         }
         self.names_changed = true;
         let mut removed = RemovedFiles::default();
-        for segment in gone {
+        for (at, segment) in gone.iter().enumerate() {
+            // Only after the older ones are gone, so that a crash leaves no gap.
+            if let Some(keeper) = keeper.take_if(|_| segment.next_offset() > former_start) {
+                keeper.keep(&self.folder, None, gone[at..].iter())?;
+            }
             tracing::info!(
                 topic_partition = %self.topic_partition,
                 segment = segment.base_offset().0,

@@ -1,9 +1,9 @@
 //! Keeps the records that a follower truncates because its leader lacks them. After an unclean election, they may be
-//! the last copy.
+//! the last copy. Segments that expire by limits which may be stale are kept in the same way.
 //!
 //! Each truncation gets a folder with plain segments beside the partition's. Apache Kafka and earlier releases accept
 //! only their own suffixes there, so it is named like that of a stray partition. Its unique part tells it apart:
-//! [`MARK`], twelve hexadecimal digits with the time in milliseconds since 1970, and twelve random ones.
+//! the mark of its cause, twelve hexadecimal digits with the time in milliseconds since 1970, and twelve random ones.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,13 +20,32 @@ use crate::segment::Segment;
 use crate::strays::{STRAY, segment_bytes_in};
 use crate::waiting::Waiting;
 
-const MARK: &str = "00000000";
 const DIGITS: usize = 12;
 const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
+
+/// Why records have left a log. Those of the first cause are less likely to be needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TruncationCause {
+    /// They were beyond the topic's retention.
+    Retention,
+    /// The leader lacks them.
+    Divergence,
+}
+
+impl TruncationCause {
+    fn mark(self) -> &'static str {
+        match self {
+            Self::Retention => "00000001",
+            Self::Divergence => "00000000",
+        }
+    }
+}
 
 /// The folder with the records of one truncation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TruncatedFolder {
+    /// Why the log was truncated.
+    pub cause: TruncationCause,
     /// When the log was truncated, in milliseconds since 1970.
     pub truncated_at_ms: i64,
     /// Its path.
@@ -61,30 +80,34 @@ impl LogDirectory {
     pub fn truncation_keeper(
         &self,
         of: &TopicPartition,
+        cause: TruncationCause,
         now_ms: i64,
         random: u64,
         room_bytes: u64,
     ) -> TruncationKeeper {
         let (time, random) = (now_ms.unsigned_abs() & DIGITS_MASK, random & DIGITS_MASK);
-        let path = self.suffixed_path(of, &format!("{MARK}{time:0DIGITS$x}{random:0DIGITS$x}"), STRAY);
+        let path = self.suffixed_path(of, &format!("{}{time:0DIGITS$x}{random:0DIGITS$x}", cause.mark()), STRAY);
         let kept = KeptTruncation { path, kept_bytes: 0, discarded_bytes: 0 };
         TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes, kept }
     }
 
-    /// Lists the folders with truncated records, beginning with the oldest. Blocks.
+    /// Lists the folders with truncated records by their cause, and then beginning with the oldest. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
     pub fn truncated_folders(&self) -> io::Result<Vec<TruncatedFolder>> {
         let mut found = Vec::new();
         for folder in self.folders_with_suffix(STRAY)? {
-            let time = folder.unique.strip_prefix(MARK).and_then(|rest| i64::from_str_radix(&rest[..DIGITS], 16).ok());
+            let marked = [TruncationCause::Retention, TruncationCause::Divergence].into_iter().find_map(|cause| {
+                let rest = folder.unique.strip_prefix(cause.mark())?;
+                Some((cause, i64::from_str_radix(&rest[..DIGITS], 16).ok()?))
+            });
             // The random name of a whole partition may begin with the mark, too.
-            if let Some(truncated_at_ms) = time
+            if let Some((cause, truncated_at_ms)) = marked
                 && self.disk.facts(&folder.path.join(partition_metadata::FILE_NAME))?.is_none()
             {
                 let size_bytes = segment_bytes_in(&*self.disk, &folder.path)?;
-                found.push(TruncatedFolder { truncated_at_ms, path: folder.path, size_bytes });
+                found.push(TruncatedFolder { cause, truncated_at_ms, path: folder.path, size_bytes });
             }
         }
         found.sort();
@@ -99,18 +122,20 @@ impl TruncationKeeper {
         &self.kept
     }
 
-    /// Durably keeps the batches of `active` from `end` on, and takes the files of the `later` segments out of
-    /// `folder`. What the disk has no room for stays where it is.
-    pub(crate) fn keep(
+    /// Durably keeps the batches of the segment in `tail` from its offset on, and takes the files of the `whole`
+    /// segments out of `folder`, in their order. What the disk has no room for stays where it is.
+    pub(crate) fn keep<'a>(
         &mut self,
         folder: &Folder,
-        active: &Segment,
-        end: Offset,
-        later: &[Arc<Segment>],
+        tail: Option<(&Segment, Offset)>,
+        whole: impl Iterator<Item = &'a Arc<Segment>> + Clone,
     ) -> io::Result<()> {
-        let first = active.find(end, Waiting::ForDisk)?;
-        let tail_bytes = first.map_or(0, |batch| active.size_bytes() - batch.position);
-        let total_bytes = tail_bytes + later.iter().map(|segment| segment.size_bytes()).sum::<u64>();
+        let first = match tail {
+            Some((active, end)) => active.find(end, Waiting::ForDisk)?.map(|batch| (active, batch)),
+            None => None,
+        };
+        let tail_bytes = first.map_or(0, |(active, batch)| active.size_bytes() - batch.position);
+        let total_bytes = tail_bytes + whole.clone().map(|segment| segment.size_bytes()).sum::<u64>();
         self.kept.discarded_bytes = total_bytes;
         let (disk, path) = (Arc::clone(&self.disk), self.kept.path.clone());
         if total_bytes == 0 || !has_room(disk.create_directories(&path))? {
@@ -118,7 +143,7 @@ impl TruncationKeeper {
         }
         path.parent().map_or(Ok(()), |directory| disk.sync_directory(directory))?;
         let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
-        if let Some(batch) = first.filter(|_| tail_bytes <= self.room_bytes) {
+        if let Some((active, batch)) = first.filter(|_| tail_bytes <= self.room_bytes) {
             let copy = target(batch.base_offset);
             if has_room(copy_region(&*disk, &active.file()?, batch.position..active.size_bytes(), &copy))? {
                 self.count(tail_bytes);
@@ -126,8 +151,7 @@ impl TruncationKeeper {
                 folder.remove_if_there(&copy)?;
             }
         }
-        // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-        for segment in later.iter().rev().filter(|segment| segment.size_bytes() > 0) {
+        for segment in whole.filter(|segment| segment.size_bytes() > 0) {
             let file = folder.file(segment.base_offset(), "log");
             let opened = disk.open(&file, OpenMode::ReadWrite)?;
             // A preallocated file ends with zeros.

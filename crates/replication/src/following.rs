@@ -384,6 +384,10 @@ impl Partition {
                 "the leader has deleted records that this log may lack; restarting at the start of the leader's log"
             );
             self.cancel_resync(leader_epoch);
+            if self.may_have_stale_limits() {
+                // These may have moved the leader's start past records that only this replica has.
+                self.truncate_log(log, self.reader().log_start_offset()).map_err(halfway)?;
+            }
             log.restart_at(start, now_ms).map_err(halfway)?;
             self.high_watermark.store(start.0, Ordering::SeqCst);
             self.flushes.on_truncated(Offset(0));

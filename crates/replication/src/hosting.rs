@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use dohle_config::TopicConfig;
 use dohle_metadata::features::RETAINS_DELETES;
+use dohle_metadata::founding::Founding;
 use dohle_metadata::{Delta, Image, PartitionImage, TopicImage};
 use dohle_model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -127,6 +128,7 @@ impl ReplicaManager {
     /// # Errors
     /// If a log cannot be opened. Partitions in offline directories are skipped.
     pub(crate) async fn host_all(self: &Arc<Self>, image: &Arc<Image>) -> Result<(), StartError> {
+        self.note_rebuild(image);
         self.hosting().state.lock().newest = Arc::clone(image);
         let mut placed = Vec::new();
         for (topic, index, partition) in image.partitions() {
@@ -150,6 +152,7 @@ impl ReplicaManager {
     /// leads from now on, and before it gives up others, so that a client that is refused learns the new leader. A
     /// partition that takes longer is completed in the background, see [`Self::late_topics`]. Problems are logged.
     pub async fn apply(self: &Arc<Self>, delta: &Delta, publish: impl FnOnce()) {
+        self.note_rebuild(&delta.to);
         // Changes that end from now on compare their partition with this image.
         let before = std::mem::replace(&mut self.hosting().state.lock().newest, Arc::clone(&delta.to));
         let gone_brokers = delta.touched.brokers().filter(|id| *id != self.node_id() && !delta.to.is_active(*id));
@@ -238,6 +241,15 @@ impl ReplicaManager {
 
     fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
         self.resolve_topic_config(&image.topic_overrides(&topic.name))
+    }
+
+    /// Must come before any partition gets the settings of `image`.
+    fn note_rebuild(&self, image: &Image) {
+        if let Some(rebuild) = image.founding().and_then(Founding::rebuild) {
+            for directory in self.directories() {
+                directory.truncated().note_rebuild(rebuild.leader_epoch);
+            }
+        }
     }
 
     /// Ends the service of partitions that are no longer wanted. Touches no files.

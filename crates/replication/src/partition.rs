@@ -564,11 +564,10 @@ impl Partition {
 
     /// Deletes the segments that the topic's retention no longer keeps. Blocks.
     pub(crate) fn delete_old_segments(&self) -> RemovedFiles {
-        let now_ms = self.environment.clock.now_ms();
         let high_watermark = self.high_watermark();
         let delete = |log: &mut PartitionLog| {
             let _operation = self.directory().operation();
-            log.delete_old_segments(high_watermark, now_ms)
+            self.apply_retention(log, high_watermark)
         };
         match self.with_open_log(delete) {
             Some(Ok(removed)) => removed,

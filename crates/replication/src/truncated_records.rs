@@ -3,19 +3,27 @@
 //!
 //! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
 //! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
+//!
+//! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
+//! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{KeptTruncation, PartitionLog};
-use dohle_model::Offset;
+use dohle_log::{KeptTruncation, PartitionLog, RemovedFiles, TruncationCause};
+use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::{DiskSpace, Environment, RandomnessExt};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::disk_reserve::resume_bytes;
 use crate::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
+
+/// How long a broker distrusts the limits of a rebuilt quorum, from each start on.
+const STALE_LIMITS_TIME: Duration = Duration::from_hours(24);
 
 /// The limits for the truncated records of one log directory. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +47,18 @@ pub(crate) struct TruncatedRecords {
     size_bytes: AtomicU64,
     /// Held while a folder is written or deleted, only by threads that may block.
     changing: Mutex<()>,
+    /// The first leader epoch of a rebuilt quorum, and since when this process knows it.
+    rebuild: Mutex<Option<(LeaderEpoch, Instant)>>,
+}
+
+impl TruncatedRecords {
+    /// Notes that the quorum was rebuilt, and that all earlier records have epochs below `first_epoch`.
+    pub(crate) fn note_rebuild(&self, first_epoch: LeaderEpoch) {
+        let mut rebuild = self.rebuild.lock();
+        if rebuild.is_none_or(|(known, _)| known != first_epoch) {
+            *rebuild = Some((first_epoch, Instant::now()));
+        }
+    }
 }
 
 /// The bytes that a disk lacks until producers are safe from being refused.
@@ -47,6 +67,38 @@ pub(crate) fn missing_bytes(space: DiskSpace) -> u64 {
 }
 
 impl Partition {
+    /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
+    pub(crate) fn may_have_stale_limits(&self) -> bool {
+        let (reader, rebuild) = (self.reader(), *self.directory().truncated().rebuild.lock());
+        rebuild.is_some_and(|(first_epoch, since)| {
+            since.elapsed() < STALE_LIMITS_TIME && reader.leader_epoch_at(reader.log_start_offset()) < Some(first_epoch)
+        })
+    }
+
+    /// Applies the topic's retention to the records below `high_watermark`. Blocks.
+    pub(crate) fn apply_retention(&self, log: &mut PartitionLog, high_watermark: Offset) -> io::Result<RemovedFiles> {
+        let now_ms = self.environment.clock.now_ms();
+        if !self.may_have_stale_limits() {
+            return log.delete_old_segments(high_watermark, now_ms);
+        }
+        let (directory, topic_partition) = (self.directory(), self.topic_partition());
+        let _changing = directory.truncated().changing.lock();
+        let (cause, random) = (TruncationCause::Retention, self.environment.randomness.below(u64::MAX));
+        let mut keeper = directory.log_directory().truncation_keeper(topic_partition, cause, now_ms, random, 0);
+        let removed = log.remove_old_segments(high_watermark, now_ms, Some(&mut keeper));
+        let KeptTruncation { path, kept_bytes, .. } = keeper.kept();
+        directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
+        if *kept_bytes > 0 {
+            tracing::warn!(
+                %topic_partition,
+                size_bytes = kept_bytes,
+                path = %path.display(),
+                "set aside expired records, because the rebuilt quorum may have former limits: check the topic's retention"
+            );
+        }
+        removed
+    }
+
     /// Truncates the log of this follower to `end`. Blocks.
     pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
         let (before, high_watermark) = (self.reader().log_end_offset(), self.high_watermark());
@@ -64,7 +116,13 @@ impl Partition {
             total_bytes => space.usable_bytes.saturating_sub(resume_bytes(total_bytes)),
         };
         let (now_ms, random) = (clock.now_ms(), randomness.below(u64::MAX));
-        let mut keeper = directory.log_directory().truncation_keeper(topic_partition, now_ms, random, room_bytes);
+        let mut keeper = directory.log_directory().truncation_keeper(
+            topic_partition,
+            TruncationCause::Divergence,
+            now_ms,
+            random,
+            room_bytes,
+        );
         let truncated = log.truncate_and_keep(end, Some(&mut keeper));
         let KeptTruncation { path, kept_bytes, discarded_bytes } = keeper.kept();
         directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
@@ -97,7 +155,8 @@ impl HostedDirectory {
         self.truncated().size_bytes.load(Ordering::Relaxed)
     }
 
-    /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free. Blocks.
+    /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free.
+    /// Those that had expired go first. Blocks.
     pub(crate) fn delete_truncated(
         &self,
         environment: &Environment,
@@ -118,7 +177,7 @@ impl HostedDirectory {
                 } else if found_bytes - self.truncated_bytes() < missing_bytes {
                     "live records need the room"
                 } else {
-                    break;
+                    continue;
                 };
                 environment.disk.remove_directory_all(&folder.path)?;
                 self.truncated().size_bytes.fetch_sub(folder.size_bytes, Ordering::Relaxed);

@@ -28,7 +28,9 @@ const LOSSES: &str = "\
 What may be lost:
   Changes of the metadata after that point are undone: new topics, settings, quotas, users and ACLs are missing.
   Users, passwords, ACLs and topics that were deleted or changed after that point are back. Check them before clients connect.
-  Former limits of retention apply again. If you have raised one, start the brokers with a long log.initial.task.delay.ms.
+  Former limits of retention apply again. For a day, brokers set aside the records that expire, if they have the room.
+  To keep all records readable until you have checked the topics, start the brokers with a long log.initial.task.delay.ms
+  and with log.cleaner.enable=false.
   Brokers set partitions aside that this metadata lacks, and `dohle recover topics` restores them.
   Records that only lost disks had are gone.";
 

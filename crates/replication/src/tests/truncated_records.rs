@@ -3,15 +3,18 @@
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_model::Offset;
+use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, Uuid};
 use dohle_seams::Disk;
 use tokio::time::advance;
 
+use super::manager::{FOLDERS, Metadata, new_world, start, topic};
 use super::{Fixture, append, end, fixture};
 use crate::append_queue::RequiredAcks;
+use crate::following::FollowedLeader;
 use crate::truncated_records::TruncatedRetention;
 
-/// A log of ten records, of which a segment has three.
+/// A log of ten records, of which a segment has three. They are long past their retention.
 async fn ten_records() -> Fixture {
     let fixture = fixture(TopicConfig { segment_bytes: 250, ..TopicConfig::default() });
     for number in 0..10 {
@@ -25,7 +28,7 @@ fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
     assert_eq!(end(partition), Offset(offset));
 }
 
-/// The numbers of the records in each folder, beginning with the oldest.
+/// The numbers of the records in each folder, in the order in which these give way.
 fn kept(Fixture { disk, directory, .. }: &Fixture) -> Vec<Vec<u8>> {
     let folders = directory.log_directory().truncated_folders().unwrap();
     assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.size_bytes).sum::<u64>());
@@ -69,4 +72,66 @@ async fn full_disk_does_not_keep_a_replica_from_truncating() {
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
     truncate(&fixture, 4);
     assert!(!kept(&fixture).concat().contains(&4), "a copy would have needed room");
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_a_user_has_deleted_them() {
+    for (first_epoch, hours, expected) in [(1, 23, &[3, 4, 5, 6, 7, 8, 9][..]), (1, 24, &[]), (0, 0, &[])] {
+        let fixture = ten_records().await;
+        fixture.directory.truncated().note_rebuild(LeaderEpoch(first_epoch));
+        advance(Duration::from_hours(hours)).await;
+        fixture.directory.truncated().note_rebuild(LeaderEpoch(first_epoch));
+        fixture.partition.delete_records(Some(Offset(3))).unwrap();
+        fixture.partition.delete_old_segments();
+        assert_eq!(fixture.partition.reader().log_start_offset(), Offset(10));
+        fixture.disk.power_loss();
+        assert_eq!(kept(&fixture).concat(), expected, "{hours} hours after a rebuild at epoch {first_epoch}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_records_give_way_before_those_that_a_leader_lacks() {
+    for (time_ms, missing_bytes, left) in [(None, 1, 3..10), (Some(500), 0, 0..3)] {
+        let fixture = ten_records().await;
+        fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
+        truncate(&fixture, 3);
+        advance(Duration::from_secs(1)).await;
+        fixture.partition.delete_old_segments();
+        let retention = TruncatedRetention { time_ms, size_bytes: None };
+        fixture.directory.delete_truncated(&fixture.environment, retention, missing_bytes);
+        assert_eq!(kept(&fixture), [left.collect::<Vec<u8>>()]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_keeps_its_log_from_before_a_rebuild_if_the_start_of_the_leader_has_passed_it() {
+    let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
+    fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
+    fixture.partition.follow(FollowedLeader {
+        leader: BrokerId(2),
+        leader_epoch,
+        retains_deletes: true,
+        was_in_sync: false,
+    });
+    fixture.partition.restart_as_follower(leader_epoch, Offset(20)).unwrap();
+    assert_eq!((end(&fixture.partition), kept(&fixture).concat()), (Offset(20), (0..10).collect()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
+    let rebuild = Rebuild { origin: Uuid::ZERO, offset: 1, leader_epoch: LeaderEpoch(9) };
+    for is_running in [false, true] {
+        let ((_, environment), mut metadata) = (new_world(&FOLDERS), Metadata::default());
+        let former = metadata.change(&topic("t", 1, 1));
+        let rebuilt =
+            metadata.change(&[Founding { id: Uuid([1; 16]), kind: FoundingKind::Rebuilt(rebuild) }.to_record()]);
+        let manager = start(&environment, &FOLDERS, if is_running { &former.to } else { &rebuilt.to }).await;
+        if is_running {
+            manager.apply(&rebuilt, || {}).await;
+        }
+        let partition = manager.partitions().remove(0);
+        append(&partition, "expired", RequiredAcks::Leader).await.unwrap();
+        partition.delete_old_segments();
+        assert!(partition.directory().truncated_bytes() > 0);
+    }
 }
