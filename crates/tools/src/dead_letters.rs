@@ -63,6 +63,10 @@ pub struct DeadLettersOptions {
     /// Do send them
     #[arg(long, requires = "resend")]
     execute: bool,
+
+    /// Also send records that were perhaps sent before, or that are dated after their letter
+    #[arg(long, requires = "resend")]
+    include_uncertain: bool,
 }
 
 /// Runs `dohle dead-letters`, and returns its exit status.
@@ -110,12 +114,12 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
     let is_unsent = |letter: &DeadLetter| listed.state(letter) != LetterState::Sent;
     let unsent: Vec<_> = letters.iter().filter(|letter| is_unsent(letter)).cloned().collect();
     if options.resend {
-        for warning in admin.warn_of_other_readers(group, &unsent).await {
+        for warning in listed.warnings(&unsent).await {
             writeln!(output.err, "Warning: {}", printable(warning.as_bytes()))?;
         }
     }
     if options.execute {
-        return resend(&mut listed, &letters, output).await;
+        return resend(&mut listed, &letters, options.include_uncertain, output).await;
     }
     let sent_count = letters.len() - unsent.len();
     if options.records.is_empty() && !options.all {
@@ -130,9 +134,14 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
     Ok(code)
 }
 
-async fn resend(listed: &mut DeadLetters, letters: &[DeadLetter], output: &mut Output<'_>) -> Ended {
+async fn resend(
+    listed: &mut DeadLetters,
+    letters: &[DeadLetter],
+    includes_uncertain: bool,
+    output: &mut Output<'_>,
+) -> Ended {
     let mut resent = Resent::default();
-    let result = listed.resend(letters, &mut resent).await;
+    let result = listed.resend(letters, includes_uncertain, &mut resent).await;
     for skipped in &resent.skipped {
         writeln!(output.out, "Skipped {}: {}", skipped.record, skipped.reason)?;
     }
@@ -159,6 +168,10 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
         };
         let record = match content {
             Ok(LetterContent::Original(record)) => record,
+            Ok(LetterContent::Uncertain(record)) => {
+                writeln!(out, "  This record is dated after its letter, and may be another.")?;
+                record
+            }
             Ok(LetterContent::Copy(record)) => {
                 writeln!(out, "  The record is gone. This is its copy, which has no headers.")?;
                 record

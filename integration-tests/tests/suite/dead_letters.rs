@@ -9,6 +9,8 @@ use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::{Finished, Running};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
+use rdkafka::ClientConfig;
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
 use crate::stage::{same, trial_with_brokers};
 
@@ -17,6 +19,9 @@ offsets.topic.num.partitions=1
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 share.coordinator.state.topic.num.partitions=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+transaction.state.log.num.partitions=1
 auto.create.topics.enable=false";
 const RESEND: &str = "dead-letters --group workers --resend --execute";
 
@@ -30,6 +35,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("records_are_listed_and_sent_again_with_keys_and_headers", listed_and_sent),
         trial("letters_without_a_record_are_named_and_skipped", skipped),
         trial("new_record_at_the_offset_of_a_sent_one_is_sent_too", offset_used_again),
+        trial("journal_that_forgets_is_named_and_sends_nothing_twice", forgetful_journal),
+        trial("aborted_records_and_compacted_topics_get_a_warning", warnings),
+        trial("record_that_is_dated_ahead_is_shown_and_can_be_sent", dated_ahead),
         trial("each_record_goes_once_through_kills_and_rival_commands", once),
     ]
 }
@@ -105,6 +113,15 @@ impl Queue {
         self.produce("dlq.jobs", &letters.into_iter().map(line).collect::<String>())
     }
 
+    /// Deletes the first two records of a topic's first partition.
+    fn delete_first_two(&self, topic: &str) -> Result<()> {
+        let folder = folder_in_memory()?;
+        let file = folder.path().join("offsets.json");
+        let offsets = format!(r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":0,"offset":2}}]}}"#);
+        std::fs::write(&file, offsets)?;
+        self.run(&format!("kafka-delete-records --offset-json-file {}", file.display())).map(drop)
+    }
+
     /// The values in a partition of `jobs`, from an offset on.
     fn values(&self, partition: i32, from: i64) -> Result<Vec<String>> {
         let records = self.observer.records("jobs")?.into_iter();
@@ -168,10 +185,7 @@ fn skipped(queue: &Queue) -> Result<()> {
         [(0, 0, "-"), (0, 1, "copied"), (0, 2, "-"), (0, 3, "-"), (0, 4, "replaced"), (0, 5, "-"), (7, 0, "copy")];
     queue.add_letters("workers", "jobs", letters)?;
     queue.add_letters("workers", "absent", [(0, 0, "copy")])?;
-    let folder = folder_in_memory()?;
-    let file = folder.path().join("offsets.json");
-    std::fs::write(&file, r#"{"version":1,"partitions":[{"topic":"jobs","partition":0,"offset":2}]}"#)?;
-    queue.run(&format!("kafka-delete-records --offset-json-file {}", file.display()))?;
+    queue.delete_first_two("jobs")?;
     queue.run("kafka-configs --alter --topic jobs --add-config max.message.bytes=1000")?;
     wait_for("the limit", PATIENCE, || {
         queue.observer.topic_config("jobs", "max.message.bytes").ok().filter(|it| it == "1000")
@@ -210,6 +224,57 @@ fn offset_used_again(queue: &Queue) -> Result<()> {
         has(&queue.run(RESEND)?, &[summary])?;
     }
     same("the values", &["new".to_owned()], &queue.values(0, 1)?)
+}
+
+fn forgetful_journal(queue: &Queue) -> Result<()> {
+    queue.observer.create_topic("dlq.jobs.resent", 1, &[("cleanup.policy", "compact,delete")])?;
+    queue.observer.send("jobs", 0, ["first", "second"].map(|value| (None, value.to_owned())), &[])?;
+    queue.add_letters("workers", "jobs", [(0, 0, "-"), (0, 1, "-")])?;
+    let sent = start(&queue.address, &format!("{RESEND} jobs:0:0"))?.succeed(PATIENCE)?;
+    has(&sent.errors, &["forgets which records were sent, unless it gets cleanup.policy=delete,retention.ms=-1."])?;
+    queue.delete_first_two("dlq.jobs.resent")?;
+    has(&queue.run("dead-letters --group workers")?, &["jobs:0:0  perhaps sent"])?;
+    has(&queue.fail(RESEND)?.output, &["Skipped jobs:0:0: It may have been sent", "Skipped 2 letters."])?;
+    has(&queue.run(&format!("{RESEND} --include-uncertain jobs:0:1"))?, &["Sent 1 record again."])?;
+    has(&queue.fail(RESEND)?.output, &["An earlier command had sent 1 record. Skipped 1 letter."])?;
+    same("the values", &["first", "second"].map(str::to_owned), &queue.values(0, 2)?)
+}
+
+fn warnings(queue: &Queue) -> Result<()> {
+    let producer: BaseProducer =
+        ClientConfig::new().set("bootstrap.servers", &queue.address).set("transactional.id", "one").create()?;
+    producer.init_transactions(PATIENCE)?;
+    // Each marker takes an offset, and the last transaction stays open.
+    for commits in [Some(true), Some(false), None] {
+        producer.begin_transaction()?;
+        producer.send(BaseRecord::to("jobs").partition(0).key("k").payload("job")).map_err(|(error, _)| error)?;
+        producer.flush(PATIENCE)?;
+        match commits {
+            Some(true) => producer.commit_transaction(PATIENCE)?,
+            Some(false) => producer.abort_transaction(PATIENCE)?,
+            None => {}
+        }
+    }
+    queue.observer.create_topic("prices", 1, &[("cleanup.policy", "compact")])?;
+    queue.add_letters("workers", "jobs", [0, 2, 4].map(|offset| (0, offset, "-")))?;
+    queue.add_letters("workers", "prices", [(0, 0, "copy")])?;
+    let warned = |line| start(&queue.address, line)?.succeed(PATIENCE).map(|finished| finished.errors);
+    let expected = ["prices is compacted", "2 records whose transaction was aborted", "beginning with jobs:0:2."];
+    has(&warned("dead-letters --group workers --resend")?, &expected)?;
+    same("the warnings", &[], &warned("dead-letters --group workers --resend jobs:0:0")?)
+}
+
+fn dated_ahead(queue: &Queue) -> Result<()> {
+    let no_limit = i64::MAX.to_string();
+    queue.observer.create_topic("plans", 1, &[("message.timestamp.after.max.ms", &no_limit)])?;
+    queue.observer.send_at("plans", 0, "ahead", &[1 << 43])?;
+    queue.add_letters("workers", "plans", [(0, 0, "-")])?;
+    has(&queue.run("dead-letters --group workers")?, &["dated after its letter", "value: ahead"])?;
+    has(&queue.fail(RESEND)?.output, &["Skipped plans:0:0: The record is dated after", "--include-uncertain"])?;
+    for summary in ["Sent 1 record again.", "Sent 0 records again."] {
+        has(&queue.run(&format!("{RESEND} --include-uncertain"))?, &[summary])?;
+    }
+    Ok(())
 }
 
 fn once(queue: &Queue) -> Result<()> {

@@ -6,6 +6,7 @@ mod letter;
 mod readers;
 mod resending;
 mod topic_log;
+mod warnings;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::Record;
@@ -34,6 +35,9 @@ pub struct DeadLetterLimits {
 pub enum LetterContent {
     /// It is still in its topic.
     Original(Record),
+    /// Its offset has a record that is dated after the letter, which has no copy. Either the producer dates its records
+    /// ahead, or the offset was given to another record.
+    Uncertain(Record),
     /// Only the letter has its key and its value. The headers are lost.
     Copy(Record),
     /// Nothing.
@@ -58,8 +62,6 @@ pub struct DeadLetters {
     journal: Journal,
     /// `None` while the topic of the journal does not exist.
     journal_log: Option<TopicLog>,
-    /// The offset of the first entry that the journal lacks.
-    journal_offset: i64,
 }
 
 impl Admin {
@@ -91,7 +93,6 @@ impl Admin {
             source: None,
             journal: Journal::default(),
             journal_log: None,
-            journal_offset: 0,
         };
         listed.read_letters().await?;
         letter::remove_duplicates(&mut listed.letters);
@@ -136,9 +137,12 @@ impl DeadLetters {
         let RecordName { partition, offset, .. } = letter.record;
         if let Some(source) = self.source_of(&letter.record).await?
             && let Some(record) = source.record_at(partition, offset).await?
-            && letter.may_stand_for(&record)
         {
-            return Ok(LetterContent::Original(record));
+            if letter.may_stand_for(&record) {
+                return Ok(LetterContent::Original(record));
+            } else if letter.checksum.is_none() {
+                return Ok(LetterContent::Uncertain(record));
+            }
         }
         if letter.checksum.is_none() {
             return Ok(LetterContent::Gone);
@@ -155,7 +159,7 @@ impl DeadLetters {
         for letter in &mut letters {
             if letter.checksum.is_none()
                 && self.journal.is_announced_before(letter)
-                && let LetterContent::Original(record) = self.content(letter).await?
+                && let LetterContent::Original(record) | LetterContent::Uncertain(record) = self.content(letter).await?
             {
                 letter.checksum = letter::checksum(&record);
             }
@@ -197,7 +201,7 @@ impl DeadLetters {
     /// Applies the entries that were added to the journal since the last call.
     async fn read_journal(&mut self) -> Result<(), ClientError> {
         let Some(log) = &mut self.journal_log else { return Ok(()) };
-        let mut rest = self.journal_offset..log.offsets(0).await?.end;
+        let mut rest = self.journal.end_offset()..log.offsets(0).await?.end;
         while let Some(records) = log.next_records(0, &mut rest).await? {
             for Record { offset, timestamp, key, value, .. } in records {
                 let entry = value.and_then(|value| journal::Entry::parse(std::str::from_utf8(&value).ok()?));
@@ -209,12 +213,13 @@ impl DeadLetters {
                     );
                     return Err(ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text)));
                 };
+                self.journal.reach(offset, Some(timestamp));
                 if key.is_some_and(|key| key == self.group) {
                     self.journal.apply(entry, timestamp);
                 }
             }
         }
-        self.journal_offset = rest.start;
+        self.journal.reach(rest.end, None);
         Ok(())
     }
 }

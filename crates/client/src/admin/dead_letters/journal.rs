@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::letter::{DeadLetter, is_same_record};
+use super::letter::{CLOCK_ERROR_MS, DeadLetter, is_same_record};
 
 /// Whether the record of a letter was sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub enum LetterState {
     Sending,
     /// It was.
     Sent,
+    /// The entry that would say so may have been removed.
+    Unknown,
 }
 
 impl fmt::Display for LetterState {
@@ -25,6 +27,7 @@ impl fmt::Display for LetterState {
             Self::Waiting => "waiting",
             Self::Sending => "being sent",
             Self::Sent => "sent",
+            Self::Unknown => "perhaps sent",
         })
     }
 }
@@ -105,6 +108,10 @@ pub(super) struct Journal {
     open: BTreeMap<i64, Announcement>,
     /// The times of all announcements, by their producer ids. One is written twice if its response is lost.
     announced: BTreeMap<i64, i64>,
+    /// The offset after the last entry of any group.
+    end_offset: i64,
+    /// The time of the first entry after those that retention or compaction has removed.
+    lost_until_ms: Option<i64>,
 }
 
 fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
@@ -113,6 +120,20 @@ fn claim_of(claims: &Claims, (offset, checksum): LetterId) -> Option<i64> {
 }
 
 impl Journal {
+    pub(super) fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    /// Notes that the topic has no further entry below `offset`, where it has one of this time, or ends.
+    pub(super) fn reach(&mut self, offset: i64, timestamp_ms: Option<i64>) {
+        if offset > self.end_offset {
+            self.lost_until_ms = Some(timestamp_ms.unwrap_or(i64::MAX));
+        }
+        if timestamp_ms.is_some() {
+            self.end_offset = offset + 1;
+        }
+    }
+
     pub(super) fn apply(&mut self, entry: Entry, timestamp_ms: i64) {
         match entry {
             Entry::Sending(batch) if !self.announced.contains_key(&batch.producer_id) => {
@@ -134,15 +155,19 @@ impl Journal {
         }
     }
 
-    fn producer_of(&self, letter: &DeadLetter) -> Option<i64> {
+    /// The producer id of the batch that has a letter, if one was announced.
+    pub(super) fn producer_of(&self, letter: &DeadLetter) -> Option<i64> {
         claim_of(self.claims.get(&letter.record.topic)?.get(&letter.record.partition)?, id_of(letter))
     }
 
     pub(super) fn state(&self, letter: &DeadLetter) -> LetterState {
+        let is_older = |time_ms: i64| letter.timestamp_ms <= time_ms.saturating_add(CLOCK_ERROR_MS);
         match self.producer_of(letter) {
+            Some(producer_id) if !self.open.contains_key(&producer_id) => LetterState::Sent,
+            // A removed announcement may also have voided an open one.
+            _ if self.lost_until_ms.is_some_and(is_older) => LetterState::Unknown,
+            Some(_) => LetterState::Sending,
             None => LetterState::Waiting,
-            Some(producer_id) if self.open.contains_key(&producer_id) => LetterState::Sending,
-            Some(_) => LetterState::Sent,
         }
     }
 
@@ -161,7 +186,7 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::super::letter::tests::letter;
-    use super::LetterState::{Sending, Sent, Waiting};
+    use super::LetterState::{Sending, Sent, Unknown, Waiting};
     use super::*;
 
     /// The states of the offsets 1 to 3 after some entries.
@@ -192,6 +217,21 @@ mod tests {
         let announcement = "sending 7 jobs 0 10 1 2";
         assert_eq!(states(&[announcement, "ended 7 2", announcement, "ended 7 1"]), [Sent, Waiting, Waiting]);
         assert_eq!(states(&[announcement, "ended 7 1 2", announcement]), [Waiting; 3]);
+    }
+
+    #[test]
+    fn removed_entries_leave_only_the_letters_before_them_unknown() {
+        let mut journal = Journal::default();
+        let letters = [0, 2 * CLOCK_ERROR_MS].map(|timestamp_ms| DeadLetter { timestamp_ms, ..letter(1, None) });
+        for (offset, timestamp_ms, expected) in [
+            (0, Some(0), [Waiting; 2]),
+            (1, None, [Waiting; 2]),
+            (2, None, [Unknown; 2]),
+            (2, Some(1), [Unknown, Waiting]),
+        ] {
+            journal.reach(offset, timestamp_ms);
+            assert_eq!(letters.each_ref().map(|letter| journal.state(letter)), expected);
+        }
     }
 
     #[test]

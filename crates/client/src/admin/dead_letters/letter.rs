@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use dohle_protocol::record_batch::Record;
 
-/// How far the clock of a producer may be ahead of a broker's.
-const CLOCK_ERROR_MS: i64 = 60_000;
+/// How far the clock of a producer may differ from a broker's.
+pub(super) const CLOCK_ERROR_MS: i64 = 60_000;
 /// Brokers write a short sentence, but whoever may write to the topic can send any.
 const CAUSE_CHARACTERS_MAX: usize = 200;
 
@@ -89,7 +89,7 @@ impl DeadLetter {
         Some((header("group")?, parsed))
     }
 
-    /// Whether the record that now has the letter's offset can be the one that has failed.
+    /// Whether the record that now has the letter's offset is taken for the one that has failed.
     pub(super) fn may_stand_for(&self, record: &Record) -> bool {
         match self.checksum {
             Some(_) => self.checksum == checksum(record),

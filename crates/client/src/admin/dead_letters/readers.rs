@@ -14,7 +14,7 @@ const NAMED_GROUPS_MAX: usize = 10;
 impl Admin {
     /// A sentence for each topic of `letters` in which another group than `group` has offsets or members, and one if
     /// that is not known of all groups. Groups that the client may not describe are not listed, and so are missed.
-    pub async fn warn_of_other_readers(&self, group: &str, letters: &[DeadLetter]) -> Vec<String> {
+    pub(super) async fn warn_of_other_readers(&self, group: &str, letters: &[DeadLetter]) -> Vec<String> {
         let topics: BTreeSet<&str> = letters.iter().map(|letter| letter.record.topic.as_str()).collect();
         if topics.is_empty() {
             return Vec::new();

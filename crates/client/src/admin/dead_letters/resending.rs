@@ -18,6 +18,7 @@ use dohle_seams::live::LiveClock;
 use super::journal::{Announcement, Entry, LetterId, id_of};
 use super::letter::{checksum, is_same_record};
 use super::topic_log::TopicLog;
+use super::warnings::JOURNAL_SETTINGS;
 use super::{DeadLetter, DeadLetters, LetterContent, LetterState, RecordName};
 use crate::admin::{Execution, NewTopic, counted, only};
 use crate::cluster::{Cluster, Route};
@@ -30,6 +31,7 @@ use crate::producer::{ProduceError, produce_batch};
 const BATCH_RECORDS_MAX: usize = 100;
 /// A batch takes no further record from this size on.
 const BATCH_BYTES: usize = 256 << 10;
+const OVERRIDE: &str = "With --include-uncertain, dohle dead-letters sends it anyway.";
 
 /// A letter whose record cannot be sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +87,7 @@ struct Progress<'a> {
     counted: BTreeSet<(i32, i64)>,
     /// The limit of the next batch, which shrinks while the topic refuses batches.
     records_max: usize,
+    includes_uncertain: bool,
 }
 
 impl Progress<'_> {
@@ -103,11 +106,18 @@ impl DeadLetters {
     /// Sends the records of `letters` to the partitions that they came from, unless they were sent before. They keep
     /// their keys, values and headers, and get the current time. It also completes the batches that an interrupted call
     /// has announced for any of them. May be cancelled at any time, and may run on several machines at once.
+    /// Without `includes_uncertain`, it skips [`LetterState::Unknown`] and [`LetterContent::Uncertain`].
     ///
     /// # Errors
     /// If a topic cannot be read or written. `resent` then has what was done so far.
-    pub async fn resend(&mut self, letters: &[DeadLetter], resent: &mut Resent) -> Result<(), ClientError> {
-        let progress = &mut Progress { resent, counted: BTreeSet::new(), records_max: BATCH_RECORDS_MAX };
+    pub async fn resend(
+        &mut self,
+        letters: &[DeadLetter],
+        includes_uncertain: bool,
+        resent: &mut Resent,
+    ) -> Result<(), ClientError> {
+        let progress =
+            &mut Progress { resent, counted: BTreeSet::new(), records_max: BATCH_RECORDS_MAX, includes_uncertain };
         for (at, letter) in letters.iter().enumerate() {
             while !progress.is_counted(letter) {
                 if self.state(letter) == LetterState::Sent {
@@ -134,7 +144,7 @@ impl DeadLetters {
             if is_full || letter.record.topic != topic || letter.record.partition != partition {
                 break;
             }
-            if self.state(letter) == LetterState::Waiting
+            if self.journal.producer_of(letter).is_none()
                 && !progress.is_counted(letter)
                 && let Some(outgoing) = self.load(letter, progress).await?
             {
@@ -176,6 +186,8 @@ impl DeadLetters {
             let from = &self.letters[self.letters.partition_point(|letter| letter.record < name)..];
             let found = from.iter().take_while(|it| it.record == name).find(|it| is_same_record(it.checksum, checksum));
             if let Some(letter) = found.cloned() {
+                // The announced checksum identifies the record even if the letter does not.
+                let letter = DeadLetter { checksum: checksum.or(letter.checksum), ..letter };
                 let loaded = self.load(&letter, progress).await?;
                 batch.extend(loaded.map(|it| Outgoing { letter: DeadLetter { checksum, ..it.letter }, ..it }));
             }
@@ -214,8 +226,18 @@ impl DeadLetters {
         letter: &DeadLetter,
         progress: &mut Progress<'_>,
     ) -> Result<Option<Outgoing>, ClientError> {
+        if self.state(letter) == LetterState::Unknown && !progress.includes_uncertain {
+            let topic = self.journal_topic();
+            progress.skip(letter, &format!("It may have been sent: the topic {topic} has lost records. {OVERRIDE}"));
+            return Ok(None);
+        }
         let (record, is_copy) = match self.content(letter).await? {
             LetterContent::Original(record) => (record, false),
+            LetterContent::Uncertain(record) if progress.includes_uncertain => (record, false),
+            LetterContent::Uncertain(_) => {
+                progress.skip(letter, &format!("The record is dated after its letter, and may be another. {OVERRIDE}"));
+                return Ok(None);
+            }
             LetterContent::Copy(record) => (record, true),
             LetterContent::Gone => {
                 progress.skip(letter, "The record is gone, and its letter has no copy.");
@@ -278,9 +300,7 @@ impl DeadLetters {
     async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
         let (cluster, topic) = (self.admin.cluster.operation("createTopics"), self.journal_topic());
         if self.journal_log.is_none() {
-            // A letter would be sent a second time if it outlasted its entry.
-            let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-            let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+            let configs = JOURNAL_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
             let new = NewTopic { name: topic.clone(), partitions: Some(1), configs, ..NewTopic::default() };
             match only(self.admin.create_topics(&[new], Execution::Apply).await) {
                 Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),

@@ -9,7 +9,7 @@ use dohle_protocol::record_batch::{Record, crc_is_right, records_within};
 use crate::admin::only;
 use crate::cluster::Cluster;
 use crate::errors::ClientError;
-use crate::fetcher::{FetchPosition, FetchedBatch, IsolationLevel, TopicReader};
+use crate::fetcher::{FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome};
 use crate::leaders::unanswered;
 
 const FETCH_BYTES: usize = 256 << 10;
@@ -123,6 +123,23 @@ impl TopicLog {
         };
         let (_, records) = self.unpacked.insert((place, records));
         Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| records[at].clone()))
+    }
+
+    /// Whether the record at an offset belongs to a transaction that was aborted, or is not known to be committed.
+    pub(super) async fn is_uncommitted(&mut self, partition: i32, offset: i64) -> Result<bool, ClientError> {
+        let found = self.next_batch(partition, &mut (offset..offset.saturating_add(1))).await?;
+        let Some((_, batch)) = found.filter(|(_, batch)| batch.header.base_offset <= offset) else { return Ok(false) };
+        let mut outcome = batch.outcome;
+        if outcome == Some(TransactionOutcome::Unknown) {
+            let isolation_level = IsolationLevel::ReadCommitted;
+            let position = FetchPosition { partition, offset, size_bytes_max: FETCH_BYTES, isolation_level };
+            let batches = only(self.reader.fetch(&[position], Duration::ZERO).await?)?.batches;
+            if let Some(first) = batches.first() {
+                outcome = first.outcome;
+                self.fetched = (partition, offset, batches);
+            }
+        }
+        Ok(outcome.is_some_and(|outcome| outcome != TransactionOutcome::Committed))
     }
 
     pub(super) fn unpack(&self, partition: i32, batch: &FetchedBatch) -> Result<Vec<Record>, ClientError> {

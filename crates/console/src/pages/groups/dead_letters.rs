@@ -28,7 +28,7 @@ struct Row {
 
 /// The start of a record, which keeps no batch in memory.
 enum Preview {
-    Record { key: Option<String>, value: Option<String>, is_copy: bool },
+    Record { key: Option<String>, value: Option<String>, is_copy: bool, is_uncertain: bool },
     Gone,
 }
 
@@ -38,12 +38,13 @@ impl From<LetterContent> for Preview {
             let text = String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES_MAX)]);
             format!("{text}{}", if bytes.len() > SHOWN_BYTES_MAX { "…" } else { "" })
         };
+        let is_uncertain = matches!(content, LetterContent::Uncertain(_));
         let (record, is_copy) = match content {
-            LetterContent::Original(record) => (record, false),
+            LetterContent::Original(record) | LetterContent::Uncertain(record) => (record, false),
             LetterContent::Copy(record) => (record, true),
             LetterContent::Gone => return Self::Gone,
         };
-        Self::Record { key: record.key.map(start), value: record.value.map(start), is_copy }
+        Self::Record { key: record.key.map(start), value: record.value.map(start), is_copy, is_uncertain }
     }
 }
 
@@ -162,10 +163,14 @@ fn cells(request: &Request, dead_letter_topic: &str, Row { letter, state, conten
     };
     let text = |text: &Option<String>| ui::or_absent(text.as_deref().map(ui::name));
     let (source, key, value) = match content {
-        Ok(Preview::Record { key, value, is_copy: false }) => {
-            (link(&record.topic, (record.partition, record.offset)), text(key), text(value))
+        Ok(Preview::Record { key, value, is_copy: false, is_uncertain }) => {
+            let source = html! {
+                (link(&record.topic, (record.partition, record.offset)))
+                @if *is_uncertain { (ui::remark("dated after its letter, and may be another record")) }
+            };
+            (source, text(key), text(value))
         }
-        Ok(Preview::Record { key, value, is_copy: true }) => {
+        Ok(Preview::Record { key, value, is_copy: true, .. }) => {
             let source =
                 html! { (link(dead_letter_topic, letter.place)) (ui::remark("only a copy without headers is left")) };
             (source, text(key), text(value))
@@ -208,15 +213,16 @@ pub(super) async fn confirm(request: Request) -> PageResult {
     let group = Group::load(&request, LagDetail::Partitions).await?;
     let (topic, names) = selection(&group).await?;
     let (command, is_all) = (ui::command(resend_command(&group, &names)), names.is_empty());
-    let read = with_letters(&group, &topic, JobKind::Page, move |listed| async move {
-        Ok((unsent(&listed, select(&listed, &names)?), listed.is_complete))
+    let read = with_letters(&group, &topic, JobKind::Page, move |mut listed| async move {
+        let letters = unsent(&listed, select(&listed, &names)?);
+        let warnings = listed.warnings(&letters).await;
+        Ok((letters, warnings, listed.is_complete))
     });
-    let (letters, is_complete) = read.await?;
-    let warnings = request.admin().warn_of_other_readers(group.id, &letters).await;
+    let (letters, warnings, is_complete) = read.await?;
     let topics: BTreeSet<&str> = letters.iter().map(|letter| letter.record.topic.as_str()).collect();
     let consequences = html! {
         @if !is_complete { (incomplete_notice(&group)) }
-        @for warning in &warnings { (ui::notice(Tone::Warning, "Other groups may process the records again", ui::name(warning))) }
+        @for warning in &warnings { (ui::notice(Tone::Warning, "Sending may have further effects", ui::name(warning))) }
         p {
             "This sends the records of " (ui::count(letters.len(), "waiting letter")) " back to " (ui::list(topics.into_iter().map(ui::name)))
             @if is_all { ", and those of letters that arrive in the meantime" } ". It cannot be undone."
@@ -245,7 +251,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
     let command = ui::shell_words(resend_command(&group, &names));
     let sending = with_letters(&group, &topic, JobKind::Search, move |mut listed| async move {
         let (letters, mut resent) = (select(&listed, &names)?, Resent::default());
-        let result = listed.resend(&letters, &mut resent).await;
+        let result = listed.resend(&letters, false, &mut resent).await;
         Ok((resent, result))
     });
     let (resent, result) = sending.await?;

@@ -1,0 +1,74 @@
+//! What an operator should know before records are sent again.
+
+use std::collections::BTreeSet;
+
+use dohle_protocol::ErrorCode;
+
+use super::{DeadLetter, DeadLetters, RecordName};
+use crate::admin::{ConfigResourceType, DescribeConfigsOptions, counted, only};
+use crate::errors::ClientError;
+
+/// The settings of the journal's topic. The state of a letter is unknown once it has outlasted its entry.
+pub(super) const JOURNAL_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+
+impl DeadLetters {
+    /// Sentences on the harm that sending the records of `letters` may do, and on what could not be checked.
+    pub async fn warnings(&mut self, letters: &[DeadLetter]) -> Vec<String> {
+        let mut warnings = self.admin.warn_of_other_readers(&self.group, letters).await;
+        let mut note = |subject: &str, checked: Result<Option<String>, ClientError>| match checked {
+            Ok(warning) => warnings.extend(warning),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+            Err(error) => warnings.push(format!("It is not known whether {subject}: {}", error.message())),
+        };
+        for topic in BTreeSet::from_iter(letters.iter().map(|letter| &letter.record.topic)) {
+            note(&format!("the topic {topic} is compacted"), self.warn_of_compaction(topic).await);
+        }
+        note("any record belongs to an aborted transaction", self.warn_of_transactions(letters).await);
+        if self.journal_log.is_some() {
+            note(&format!("the topic {} keeps its records", self.journal_topic()), self.warn_of_journal().await);
+        }
+        warnings
+    }
+
+    async fn setting(&self, topic: &str, name: &str) -> Result<String, ClientError> {
+        let options = DescribeConfigsOptions { names: Some(vec![name.to_owned()]), include_synonyms: false };
+        let entries = only(self.admin.describe_configs(&[ConfigResourceType::Topic.named(topic)], &options).await)?;
+        Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).unwrap_or_default())
+    }
+
+    async fn warn_of_compaction(&self, topic: &str) -> Result<Option<String>, ClientError> {
+        let warning = format!("The topic {topic} is compacted, so each record replaces any later value of its key.");
+        Ok(self.setting(topic, "cleanup.policy").await?.contains("compact").then_some(warning))
+    }
+
+    async fn warn_of_transactions(&mut self, letters: &[DeadLetter]) -> Result<Option<String>, ClientError> {
+        let mut uncommitted: Vec<&RecordName> = Vec::new();
+        for DeadLetter { record, .. } in letters {
+            if let Some(source) = self.source_of(record).await?
+                && source.is_uncommitted(record.partition, record.offset).await?
+            {
+                uncommitted.push(record);
+            }
+        }
+        let count = counted(uncommitted.len(), "record");
+        Ok(uncommitted.first().map(|first| {
+            format!(
+                "Readers of committed records also receive {count} whose transaction was aborted or may be open, \
+                 beginning with {first}."
+            )
+        }))
+    }
+
+    async fn warn_of_journal(&self) -> Result<Option<String>, ClientError> {
+        let (topic, mut needed) = (self.journal_topic(), Vec::new());
+        for (name, value) in JOURNAL_SETTINGS {
+            if self.setting(&topic, name).await? != value {
+                needed.push(format!("{name}={value}"));
+            }
+        }
+        let warning =
+            format!("The topic {topic} forgets which records were sent, unless it gets {}.", needed.join(","));
+        Ok((!needed.is_empty()).then_some(warning))
+    }
+}
