@@ -199,7 +199,8 @@ fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence
                 foreign.push(*other);
                 findings.push(format!("{name} has {other}, and this node has {own}."));
             }
-            Presence::Running(other) => (running, exists) = (running + 1, exists || other.has_metadata()),
+            // An earlier release does not tell whether it has metadata, and reports no outage itself.
+            Presence::Running(_) => (running, exists) = (running + 1, true),
         }
     }
     let majority = voters.len() / 2 + 1;
@@ -271,6 +272,12 @@ mod tests {
         let two_lost = outage(OWN, true, [Some(OWN), Some(FoundingState::Empty), Some(FoundingState::Empty)]).unwrap();
         assert!(two_lost.advice.starts_with("Waiting does not help") && !two_lost.is_outvoted);
         assert_eq!(outage(FoundingState::Empty, true, [Some(FoundingState::Empty), None, None]), None);
+    }
+
+    #[test]
+    fn new_disks_report_the_outage_beside_a_survivor_of_an_earlier_release() {
+        let voters = [FoundingState::Empty, FoundingState::Empty, FoundingState::Untold].map(Some);
+        assert!(outage(FoundingState::Empty, true, voters).unwrap().advice.starts_with("Waiting does not help"));
     }
 
     #[test]

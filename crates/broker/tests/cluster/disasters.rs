@@ -321,7 +321,7 @@ fn surviving_records_outlast_disasters() {
 fn new_disks_elect_nobody_beside_a_survivor_and_the_cluster_says_why() {
     let mut cluster = Cluster::with_controllers(1, 3, 3, "");
     cluster.start(&CONTROLLERS);
-    // A leader has every committed entry, and would bring the new disks up to date.
+    // The survivor is a follower.
     cluster.stop(3);
     cluster.start(&[3]);
     let outage = |cluster: &mut Cluster| -> DescribeQuorumOutageResponse {
@@ -344,6 +344,26 @@ fn new_disks_elect_nobody_beside_a_survivor_and_the_cluster_says_why() {
     assert!(!cluster.is_running(1) && !cluster.is_running(2));
     let DescribeQuorumOutageResponse { cause, advice, .. } = outage(&mut cluster);
     assert!(cause.unwrap().contains("Controller 2 has no metadata") && advice.contains("Waiting does not help"));
+}
+
+#[test]
+fn leader_that_has_lost_its_majority_does_not_regain_it_with_new_disks() {
+    // One of them leads.
+    for survivor in CONTROLLERS {
+        let mut cluster = Cluster::with_controllers(1, 3, 3, "");
+        cluster.start(&CONTROLLERS);
+        let others: Vec<u8> = CONTROLLERS.into_iter().filter(|id| *id != survivor).collect();
+        cut_power(&mut cluster, &others);
+        // For all that it knows, they elect another one meanwhile.
+        cluster.run_for(Duration::from_secs(9));
+        for id in &others {
+            cluster.replace_disk(*id);
+            cluster.begin(*id);
+        }
+        cluster.run_for(Duration::from_secs(15));
+        let outage = ask(&mut cluster, survivor, DescribeQuorumOutageRequest::default());
+        assert!(outage.advice.contains("Waiting does not help"), "beside {survivor}: {outage:?}");
+    }
 }
 
 #[test]

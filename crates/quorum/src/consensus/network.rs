@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_metadata::founding::FoundingState;
 use dohle_model::{DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FetchRequest, FetchResponse};
@@ -299,6 +300,9 @@ impl Peer {
             Err(error) => Err(error.to_string()),
             Ok(response) => match members.foundings.check(own_key.id, self.key.id, response.founding.as_deref()) {
                 _ if response.error_code != ErrorCode::None.code() => Err(response.error_message.unwrap_or_default()),
+                Ok(()) if confirmed.is_some() && has_lost_log(&response) && members.may_have_been_replaced() => {
+                    Err("it has lost its metadata, and gets none until a majority has confirmed this leader".to_owned())
+                }
                 checked => checked.map(|()| response),
             },
         };
@@ -308,6 +312,13 @@ impl Peer {
         members.on_answer(self.key, DirectoryId(response.directory_id));
         decode(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
+}
+
+/// Whether a replica refuses entries because it has no metadata. It has then also forgotten any later leader, so its
+/// response must not count towards a majority that would let a deposed one go on with stale metadata.
+fn has_lost_log(response: &ConsensusResponse) -> bool {
+    FoundingState::from_field(response.founding.as_deref()) == FoundingState::Empty
+        && matches!(peer_codec::decode_append_response(&response.body), Ok(AppendEntriesResponse::Conflict))
 }
 
 impl RaftNetworkV2<Types> for Peer {

@@ -151,6 +151,11 @@ impl Metrics {
         self.is_within_lease(&self.latest.borrow_watched())
     }
 
+    /// Whether the others may have elected a successor of this leader. One of two voters cannot.
+    pub(crate) fn may_have_been_replaced(&self) -> bool {
+        !self.has_majority() && self.voter_keys().len() > 2
+    }
+
     /// Whether this replica, which leads with `vote`, sends heartbeats now.
     pub(crate) fn may_send_heartbeat(&self, vote: Vote) -> bool {
         let acked = self.latest.borrow_watched().last_quorum_acked.map(|acked| *acked);
