@@ -1,6 +1,6 @@
 //! Fetches that wait for new data: registered with every partition they request, and woken by the first change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering, fence};
 use std::task::Waker;
@@ -105,18 +105,24 @@ impl FetchWaiter {
     }
 }
 
+/// A partition keeps room for this many waiters after they have left.
+const KEPT_CAPACITY: usize = 64;
+
 /// The fetches that watch one partition.
 #[derive(Debug, Default)]
 pub(crate) struct FetchWaiters {
     /// The kinds of fetches that `waiting` may contain, so that a partition without waiters costs only one load.
     kinds: AtomicU8,
-    waiting: Mutex<BTreeMap<u64, Arc<FetchWaiter>>>,
+    /// Ordered by id. Most partitions have so few waiters that the list fits into one cache line.
+    waiting: Mutex<Vec<(u64, Arc<FetchWaiter>)>>,
 }
 
 impl FetchWaiters {
     pub(crate) fn register(&self, waiter: &Arc<FetchWaiter>) {
         let mut waiting = self.waiting.lock();
-        waiting.insert(waiter.id, Arc::clone(waiter));
+        if let Err(at) = waiting.binary_search_by_key(&waiter.id, |(id, _)| *id) {
+            waiting.insert(at, (waiter.id, Arc::clone(waiter)));
+        }
         self.kinds.fetch_or(waiter.kinds(), Ordering::Relaxed);
         // With the fence in `wake`: either the waiter reads a change from now on, or that change finds the waiter.
         fence(Ordering::SeqCst);
@@ -124,7 +130,12 @@ impl FetchWaiters {
 
     pub(crate) fn deregister(&self, waiter: &FetchWaiter) {
         let mut waiting = self.waiting.lock();
-        waiting.remove(&waiter.id);
+        if let Ok(at) = waiting.binary_search_by_key(&waiter.id, |(id, _)| *id) {
+            waiting.remove(at);
+        }
+        if waiting.capacity() > KEPT_CAPACITY.max(4 * waiting.len()) {
+            waiting.shrink_to_fit();
+        }
         if waiting.is_empty() {
             self.kinds.store(0, Ordering::Relaxed);
         }
@@ -151,7 +162,7 @@ impl FetchWaiters {
             return;
         }
         let (mut waiting, mut remaining) = (self.waiting.lock(), 0);
-        waiting.retain(|_, waiter| {
+        waiting.retain(|(_, waiter)| {
             let stays = waiter.kinds() & kinds == 0 || waiter.wake(partition);
             remaining |= if stays { waiter.kinds() } else { 0 };
             stays

@@ -198,11 +198,25 @@ impl FetchOperation {
             }
             tokio::select! {
                 biased;
-                () = watch.woken() => {}
+                () = watch.woken() => if self.is_ready_with_new_records() { return },
                 () = self.context.marked() => {}
                 () = sleep_until(self.limits.deadline) => return,
             }
         }
+    }
+
+    /// Reads only the partitions that have records, and returns whether these suffice for a response. A consumer
+    /// without a session names all its partitions, and locking each would delay its records. It learns of other changes
+    /// with its next request.
+    fn is_ready_with_new_records(&mut self) -> bool {
+        if !self.context.is_sessionless() || self.limits.follower.is_some() {
+            return false;
+        }
+        self.read_where(None, |operation, partition, index| {
+            operation.results[index].records.is_some()
+                || operation.end(partition).0 != operation.context.targets[index].position.offset
+        });
+        self.is_ready()
     }
 
     /// Adds the session's idle partitions that have changed, to be read next.
@@ -228,7 +242,7 @@ impl FetchOperation {
             partition.as_ref().filter(|_| is_at_end && !response.included(index)).map(|partition| (index, partition))
         });
         self.context.note_idle(candidates, |partition, target| {
-            let end = self.snapshot(partition).end;
+            let end = self.end(partition);
             // Whether a follower can serve the consumer changes without a mark.
             if end.0 != target.position.offset || self.nearby.iter().any(|broker| partition.has_follower(*broker)) {
                 return None;
@@ -239,12 +253,17 @@ impl FetchOperation {
         });
     }
 
-    fn snapshot(&self, partition: &Partition) -> LogSnapshot {
-        let end = match self.limits.follower {
+    /// The offset up to which the client may read.
+    fn end(&self, partition: &Partition) -> Offset {
+        match self.limits.follower {
             Some(_) => partition.reader().log_end_offset(),
             None if self.limits.read_committed => partition.last_stable_offset(),
             None => partition.high_watermark(),
-        };
+        }
+    }
+
+    fn snapshot(&self, partition: &Partition) -> LogSnapshot {
+        let end = self.end(partition);
         let log_start_offset = partition.reader().log_start_offset();
         let high_watermark = self.limits.follower.map(|_| partition.high_watermark());
         LogSnapshot { end, log_start_offset, leader_epoch: partition.leader_epoch(), high_watermark }
@@ -260,6 +279,15 @@ impl FetchOperation {
     /// Reads all partitions in order, without waiting for a disk. With `directory`, waits for its disk instead, and
     /// touches no other one: those partitions keep what was read, as far as it still fits.
     fn read(&mut self, directory: Option<&Arc<HostedDirectory>>) {
+        self.read_where(directory, |_, partition, _| directory.is_none_or(|it| Arc::ptr_eq(partition.directory(), it)));
+    }
+
+    /// Like [`Self::read`], for the partitions that are selected. `is_selected` also gets the index of the target.
+    fn read_where(
+        &mut self,
+        directory: Option<&Arc<HostedDirectory>>,
+        is_selected: impl Fn(&Self, &Partition, usize) -> bool,
+    ) {
         let mut bytes_left = self.limits.max_bytes;
         let mut files_left = self.limits.files_max;
         self.readable_bytes = 0;
@@ -268,7 +296,7 @@ impl FetchOperation {
             let remaining =
                 RemainingLimits { bytes: bytes_left, files: files_left, is_first: self.readable_bytes == 0 };
             match &self.partitions[index] {
-                Some(partition) if directory.is_none_or(|directory| Arc::ptr_eq(partition.directory(), directory)) => {
+                Some(partition) if is_selected(self, partition, index) => {
                     let snapshot = self.snapshot(partition);
                     let target = &self.context.targets[index];
                     let waiting = if directory.is_some() { Waiting::ForDisk } else { Waiting::Never };

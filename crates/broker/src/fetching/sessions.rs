@@ -120,6 +120,11 @@ impl FetchContext {
         }
     }
 
+    /// Whether the request neither has a session nor asks for one.
+    pub(crate) fn is_sessionless(&self) -> bool {
+        matches!(self.kind, FetchKind::Sessionless)
+    }
+
     /// The number of partitions that the request fetches, including the idle ones.
     pub(crate) fn size(&self) -> usize {
         match &self.kind {

@@ -316,6 +316,33 @@ fn fetch_waits_until_there_are_records() {
 }
 
 #[test]
+fn woken_fetch_without_a_session_has_the_response_of_a_new_one() {
+    simulate(7, |mut world: World| async move {
+        let node = world.start().await;
+        let (mut reader, mut writer) = (world.connect(), world.connect());
+        writer.create_topic(TOPIC, 4, &[]).await.unwrap();
+        let request = FetchRequest {
+            max_wait_ms: 60_000,
+            min_bytes: i32::try_from(2 * batch().len()).unwrap(),
+            session_epoch: -1,
+            ..fetch_request(TOPIC, Uuid::ZERO, [2, 3, 0, 1].map(|index| position(index, 0)).into())
+        };
+        let started = Instant::now();
+        let (woken, ()) = tokio::join!(fetch(&mut reader, NAMES, &request), async {
+            for index in [1, 3] {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let request = produce_request(TOPIC, Uuid::ZERO, LEADER, vec![(index, Some(batch()))]);
+                let _: ProduceResponse = writer.call(ApiKey::Produce, NAMES, &request).await.unwrap();
+            }
+        });
+        assert_eq!(started.elapsed().as_secs(), 2);
+        assert_eq!(partitions(&woken).iter().map(|it| it.high_watermark).collect::<Vec<_>>(), [0, 1, 0, 1]);
+        assert_eq!(woken, fetch(&mut reader, NAMES, &request).await);
+        node.shutdown().await;
+    });
+}
+
+#[test]
 fn deleting_a_topic_ends_fetches_that_wait_for_it() {
     simulate(8, |mut world: World| async move {
         let node = world.start().await;
