@@ -197,7 +197,7 @@ bench: build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part client
 	cargo build --release --locked --bin dohle-bench --bin dohle-bench-librdkafka --features dohle-bench/librdkafka
 	"$(CARGO_TARGET_DIR)/release/dohle-bench" run --dohle "$(DIST)" --out "$(BENCH_OUT)" $(ARGS)
 
-bench-quick: quick ## Check the ratios to the floor with six rows, in two minutes
+bench-quick: quick ## Check the ratios to the floor with seven rows, in three minutes
 	$(BUILD) --bin dohle-bench
 	"$(BENCH)" run --dohle "$(DOHLE)" --out "$(BENCH_OUT)-quick" --quick $(ARGS)
 

@@ -19,6 +19,12 @@
       <artifactId>jose4j</artifactId>
       <version>0.9.6</version>
     </dependency>
+    <!-- For the applications of the benchmark. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-clients</artifactId>
+      <version>4.3.1</version>
+    </dependency>
   </dependencies>
   <build>
     <pluginManagement>

@@ -1,5 +1,6 @@
 //! Drives librdkafka, and prints what it measured as a line of JSON.
 
+mod applications;
 mod consume;
 mod pause;
 mod produce;
@@ -30,6 +31,8 @@ enum Task {
     /// Produce slowly to partition 0 until the standard input ends, and report the longest time without an
     /// acknowledgement. Prints a line as soon as the producer has settled.
     Pause { bootstrap: String, topic: String },
+    /// Run producers and consumer groups as the standard input commands, and print a line for each consumed record.
+    Applications,
 }
 
 /// The records to produce or to consume.
@@ -50,6 +53,7 @@ fn main() -> Result<()> {
         Task::Produce { records, compression } => produce::produce(&records, &compression)?,
         Task::Consume(records) => consume::consume(&records)?,
         Task::Pause { bootstrap, topic } => pause::longest_pause(&bootstrap, &topic)?,
+        Task::Applications => return applications::run(),
     };
     writeln!(std::io::stdout(), "{report}").context("print the report")
 }

@@ -2,7 +2,6 @@
 //! responds.
 
 use std::io::{Read, Write};
-use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -17,6 +16,8 @@ use dohle_protocol::messages::create_topics_request::{
 use dohle_protocol::messages::create_topics_response::CreateTopicsResponse;
 use dohle_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use dohle_protocol::messages::delete_topics_response::DeleteTopicsResponse;
+use dohle_protocol::messages::fetch_request::FetchRequest;
+use dohle_protocol::messages::fetch_response::FetchResponse;
 use dohle_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use dohle_protocol::messages::find_coordinator_response::FindCoordinatorResponse;
 use dohle_protocol::messages::incremental_alter_configs_request::{
@@ -131,10 +132,17 @@ impl Admin {
             created = partitions.min(created + PARTITIONS_AT_ONCE);
             self.grow_topic(name, created)?;
         }
-        wait_for(&format!("leaders of {name}"), PATIENCE, ASK_EVERY, || {
-            Ok(self.try_end_offsets(name, 0..partitions)?.ok())
-        })?;
-        Ok(())
+        self.await_end_offsets(name, &Vec::from_iter(0..partitions)).map(drop)
+    }
+
+    /// Waits until this broker leads the partitions, which must be in ascending order, and returns their end offsets.
+    ///
+    /// # Errors
+    /// If the broker does not become their leader in time.
+    pub(crate) fn await_end_offsets(&mut self, topic: &str, partitions: &[i32]) -> Result<Vec<i64>> {
+        wait_for(&format!("leaders of {topic}"), PATIENCE, ASK_EVERY, || {
+            Ok(self.try_end_offsets(topic, partitions)?.ok())
+        })
     }
 
     /// Creates a topic with these brokers for each partition. The first of them becomes its leader, for which this does
@@ -161,7 +169,7 @@ impl Admin {
     /// # Errors
     /// If the broker does not respond.
     pub(crate) fn end_offset(&mut self, topic: &str, partition: i32) -> Result<Option<i64>> {
-        Ok(self.try_end_offsets(topic, partition..partition + 1)?.ok().and_then(|offsets| offsets.first().copied()))
+        Ok(self.try_end_offsets(topic, &[partition])?.ok().and_then(|offsets| offsets.first().copied()))
     }
 
     /// Waits until this broker leads a partition, and returns its end offset.
@@ -265,18 +273,20 @@ impl Admin {
     /// # Errors
     /// If a partition does not respond, or responds with an error.
     pub(crate) fn end_offsets(&mut self, topic: &str, partitions: i32) -> Result<Vec<i64>> {
-        self.try_end_offsets(topic, 0..partitions)?.map_err(|error_code| {
+        self.try_end_offsets(topic, &Vec::from_iter(0..partitions))?.map_err(|error_code| {
             let name = ErrorCode::from_code(error_code).map_or("unknown", ErrorCode::name);
             anyhow::anyhow!("end offsets of {topic}: error {error_code} ({name})")
         })
     }
 
     /// Like [`end_offsets`](Self::end_offsets), but returns a partition's error code as the inner error.
-    fn try_end_offsets(&mut self, topic: &str, partitions: Range<i32>) -> Result<Result<Vec<i64>, i16>> {
+    fn try_end_offsets(&mut self, topic: &str, partitions: &[i32]) -> Result<Result<Vec<i64>, i16>> {
         let partition =
             |partition_index| ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: LATEST };
-        let topics =
-            vec![ListOffsetsTopic { name: topic.to_owned(), partitions: partitions.clone().map(partition).collect() }];
+        let topics = vec![ListOffsetsTopic {
+            name: topic.to_owned(),
+            partitions: partitions.iter().copied().map(partition).collect(),
+        }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         let response: ListOffsetsResponse = self.call(ApiKey::ListOffsets, versions::LIST_OFFSETS, &request)?;
         let topic = response.topics.first().context("no result for the topic")?;
@@ -285,8 +295,8 @@ impl Admin {
             if partition.error_code != 0 {
                 return Ok(Err(partition.error_code));
             }
-            let index = usize::try_from(partition.partition_index - partitions.start)?;
-            *offsets.get_mut(index).context("a partition that was not requested")? = partition.offset;
+            let index = partitions.binary_search(&partition.partition_index).ok();
+            offsets[index.context("a partition that was not requested")?] = partition.offset;
         }
         ensure!(offsets.iter().all(|offset| *offset >= 0), "no result for some partitions");
         Ok(Ok(offsets))
@@ -356,6 +366,19 @@ impl Admin {
             }
             Ok(Some(()))
         })
+    }
+
+    /// Sends a Fetch request.
+    ///
+    /// # Errors
+    /// If the request fails, or one of its partitions.
+    pub(crate) fn fetch(&mut self, request: &FetchRequest) -> Result<FetchResponse> {
+        let response: FetchResponse = self.call(ApiKey::Fetch, versions::FETCH, request)?;
+        succeeded("fetch", response.error_code)?;
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            succeeded("fetch", partition.error_code)?;
+        }
+        Ok(response)
     }
 
     /// Sends a produce frame and waits until it succeeds.

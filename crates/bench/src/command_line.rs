@@ -41,7 +41,7 @@ pub(crate) struct RunOptions {
     /// Path of the broker's binary.
     #[arg(long, value_name = "FILE")]
     pub(crate) dohle: PathBuf,
-    /// Run the short form: six rows with three rounds each, for Dohle and the floor server only. Fails if a ratio to
+    /// Run the short form: seven rows with three rounds each, for Dohle and the floor server only. Fails if a ratio to
     /// the floor exceeds its limit eight times in a row.
     #[arg(long)]
     pub(crate) quick: bool,
@@ -69,12 +69,16 @@ pub(crate) struct RunOptions {
     /// README's their sixth and seventh. If the run would still exceed the limit, unstable ones get fewer than five
     /// rounds and less warming, which the results then say. Rows with real clients, start and failover always get
     /// five rounds and the others two, even beyond the limit.
-    #[arg(long, value_name = "MINUTES", default_value_t = 59)]
+    #[arg(long, value_name = "MINUTES", default_value_t = 75)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
     /// figures mean little.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0)]
     pub(crate) scale: f64,
+    /// Do not try to fill the page cache, but touch free memory before each measurement. The short form, runs at a
+    /// smaller scale, and machines that do not keep their cache full do so anyway.
+    #[arg(long)]
+    pub(crate) recycle_memory: bool,
     /// Folder for the results.
     #[arg(long, value_name = "FOLDER", default_value = "target/bench")]
     pub(crate) out: PathBuf,

@@ -19,32 +19,26 @@ impl Headline {
     }
 }
 
-const CPU: &str = "cpu_s_per_million_records";
-
 const fn line(case: &'static str, metric: &'static str, label: &'static str) -> Headline {
     Headline { case, metric, label, caption: None }
 }
 
+/// Explains the loads that the lines name.
+pub(crate) const LOADS: &str = "\
+    The production-like cluster has TLS and 6,000 partitions with three replicas. Java and librdkafka applications send 100 records\n\
+    a second to a changing hundred of them, and consume all in groups. On the busy node, a Java producer sends records of 1 KiB at full speed.";
+
 /// The lines. They are fixed, whichever broker wins them.
-pub(crate) const HEADLINES: [Headline; 12] = [
-    line("java-5k", CPU, "Java producer, 5,000 records of 1 KiB a second: CPU for a million records")
-        .pictured("CPU: Java producer, 5,000 records a second"),
-    line("java-5k", "p99_ms", "Java producer, 5,000 records a second: p99 latency, with its `linger.ms` of 5"),
-    line(
-        "java-5k-3",
-        CPU,
-        "Java producer, 5,000 records a second, three nodes and replicas: CPU for a million records",
-    )
-    .pictured("CPU: Java producer, three nodes"),
-    line("java-full", CPU, "Java producer at full speed: CPU for a million records"),
-    line("java-full", "records_per_s", "Java producer at full speed: throughput"),
-    line("java-full", "resident_mb", "Java producer at full speed: memory")
-        .pictured("Memory: Java producer at full speed"),
-    line("java-full-3", CPU, "Java producer at full speed, three nodes and replicas: CPU for a million records"),
-    line("librdkafka-100B", CPU, "librdkafka producer, records of 100 B: CPU for a million records"),
-    line("librdkafka-1KiB", CPU, "librdkafka producer, 1 KiB in batches of 1 MB: CPU for a million records")
-        .pictured("CPU: librdkafka, batches of 1 MB"),
-    line("librdkafka-consume", CPU, "librdkafka consumer, records of 100 B: CPU for a million records"),
+pub(crate) const HEADLINES: [Headline; 7] = [
+    line("production-like", "cpu_cores", "Production-like cluster: CPU of its three nodes")
+        .pictured("Production-like cluster: CPU"),
+    line("production-like", "p99_ms", "Production-like cluster: p99 from producer to consumer")
+        .pictured("Production-like cluster: p99 latency"),
+    line("production-like", "resident_mb", "Production-like cluster: memory of its three nodes")
+        .pictured("Production-like cluster: memory"),
+    line("java-full", "cpu_s_per_million_records", "Busy single node: CPU for a million records")
+        .pictured("Busy single node: CPU"),
+    line("java-full", "records_per_s", "Busy single node: throughput"),
     line("start-stop", "start_ms", "Start, until the first acknowledged record")
         .pictured("Start, until the first record"),
     line("failover", "pause_s", "A producer's pause after `kill -9` of the leader")

@@ -5,6 +5,8 @@ use clap::ValueEnum;
 /// A part. They run in this order: the README's rows come first, and neighbors share their warm servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Part {
+    /// Three nodes with TLS and 6,000 partitions, of which few are busy.
+    Production,
     /// Kafka's Java tools and librdkafka, on one node.
     Clients,
     /// Start, idling and shutdown.
@@ -29,6 +31,7 @@ impl Part {
     /// The rows of the part, in the order in which they run.
     pub(crate) fn rows(self) -> &'static [u32] {
         match self {
+            Self::Production => &[32],
             Self::Clients => &[27, 20],
             Self::Start => &[18],
             // Row 8 restarts a broker, which is cold afterwards.

@@ -101,12 +101,22 @@ pub(crate) struct CaseResult {
     /// If the case was measured in a run of its own: when and at which commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) measured: Option<String>,
+    /// The binary of that run, if it differs from [`Results::build`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build: Option<Build>,
 }
 
 impl CaseResult {
     /// Creates the results of a case that has not begun.
     pub(crate) fn new(spec: Spec) -> Self {
-        Self { spec, rounds: Vec::new(), failures: BTreeMap::new(), warm_ups: BTreeMap::new(), measured: None }
+        Self {
+            spec,
+            rounds: Vec::new(),
+            failures: BTreeMap::new(),
+            warm_ups: BTreeMap::new(),
+            measured: None,
+            build: None,
+        }
     }
 
     /// Adds figures that were measured once for all rounds. Only one round gets them, so that they show no spread.
@@ -175,13 +185,15 @@ impl Results {
     /// Adds the cases of a later run, or replaces them.
     ///
     /// # Errors
-    /// If the run was on another machine, or with another network, other servers, another build or another scale.
+    /// If the run was on another machine, or with another network, page cache, build or scale, or other servers.
     pub(crate) fn add(&mut self, later: Self) -> Result<()> {
         let machine = |results: &Self| (results.machine.processor.clone(), results.machine.cpus);
         let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
         ensure!(machine(self) == machine(&later), "the rows were measured on another machine: {:?}", later.machine);
         let network = &later.machine.network;
         ensure!(self.machine.network == *network, "the rows were measured with another network: {network}");
+        let has_same_cache = self.machine.has_full_page_cache == later.machine.has_full_page_cache;
+        ensure!(has_same_cache, "only one of the runs had a full page cache; see --recycle-memory");
         let are_same = names(self) == names(&later) && self.kafka_release() == later.kafka_release();
         ensure!(are_same, "the rows were measured with other servers");
         ensure!(self.build == later.build, "the rows were measured with {}", later.build.description());
@@ -194,6 +206,17 @@ impl Results {
         }
         self.cases.sort_by_key(|case| case.spec.row);
         Ok(())
+    }
+
+    /// Like [`Self::add`], but also takes the cases of another build, which then name it.
+    ///
+    /// # Errors
+    /// If the runs differ in anything else.
+    pub(crate) fn add_of_any_build(&mut self, mut later: Self) -> Result<()> {
+        for case in &mut later.cases {
+            case.build = case.build.or(Some(later.build)).filter(|build| *build != self.build);
+        }
+        self.add(Self { build: self.build, ..later })
     }
 
     /// Writes the results to a file atomically.
@@ -232,7 +255,8 @@ pub(crate) mod tests {
         all.add(later.clone()).unwrap();
         assert_eq!((all.cases.len(), all.cases[0].rounds.len()), (1, 2));
         assert!(all.cases[0].measured.as_deref().unwrap().contains("abc"));
-        let changes: [fn(&mut Results); 4] = [
+        let changes: [fn(&mut Results); 5] = [
+            |run| run.machine.has_full_page_cache = true,
             |run| run.build = Build::of(Path::new("target/quick/dohle")),
             |run| run.machine.cpus = 64,
             |run| run.machine.network = "the host's namespace, bbr".to_owned(),

@@ -13,6 +13,7 @@ use crate::clients::librdkafka::Librdkafka;
 use crate::clients::{Client, Clients};
 use crate::command_line::RunOptions;
 use crate::machine::facts::Facts;
+use crate::machine::memory::PageCache;
 use crate::machine::network;
 use crate::measuring::Measuring;
 use crate::parts::Part;
@@ -70,6 +71,12 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     let reasons: String = left_out.iter().map(|left_out| format!("\n{}", left_out.reason)).collect();
     ensure!(!cases.is_empty(), "none of the selected rows can be measured{reasons}");
 
+    let page_cache = if options.recycle_memory || options.quick || options.scale < 1.0 {
+        PageCache::Recycled(work.path().to_owned())
+    } else {
+        Progress::new(0.0).note("filling the page cache, which takes about a minute; --recycle-memory skips that");
+        PageCache::full_if_possible(work.path())?
+    };
     let servers = launchers.iter().map(|launcher| ServerInfo {
         name: launcher.name().to_owned(),
         role: launcher.role(),
@@ -77,7 +84,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     });
     let mut results = Results {
         format: FORMAT,
-        machine: Facts::gather(work.path(), network),
+        machine: Facts::gather(work.path(), network, &page_cache),
         servers: servers.collect(),
         build: Build::of(&clients.dohle),
         quick: options.quick,
@@ -89,7 +96,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<ExitCode> {
     };
     let idle_wait = if options.quick { QUICK_IDLE_WAIT } else { IDLE_WAIT };
     let idle_wait = options.idle_wait.map_or(idle_wait, Duration::from_secs);
-    let conditions = Conditions { scale: results.scale, idle_wait, clients: &clients };
+    let conditions = Conditions { scale: results.scale, idle_wait, clients: &clients, page_cache: &page_cache };
     let slots = launchers
         .into_iter()
         .enumerate()
@@ -141,7 +148,8 @@ fn measure(measuring: &mut Measuring<'_>, cases: &[Box<dyn Case>], results: &mut
 fn kafka(options: &RunOptions, cases: &[Box<dyn Case>]) -> Result<Option<Kafka>> {
     let prepare = || Kafka::prepare(options.kafka_home.as_deref());
     if options.without_kafka || options.quick {
-        let is_needed = cases.iter().any(|case| case.spec().client == Some(Client::Java));
+        let is_needed =
+            cases.iter().any(|case| matches!(case.spec().client, Some(Client::Java | Client::JavaAndLibrdkafka)));
         return match is_needed.then(prepare).transpose() {
             // Without the tools, their rows are reported as not measured.
             Err(_) if options.kafka_home.is_none() => Ok(None),

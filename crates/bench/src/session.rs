@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 
 use crate::clients::Clients;
 use crate::machine::idle::wait_until_idle;
+use crate::machine::memory::PageCache;
 use crate::rows::context::Context;
 use crate::rows::spec::{Spec, Text};
 use crate::rows::warming::warm;
@@ -23,9 +24,9 @@ const WARMING_SECONDS: f64 = 18.0;
 const SHORT_WARMING_SECONDS: f64 = 5.0;
 /// The same for a cluster, whose three JVMs compile on the same cores.
 const CLUSTER_WARMING_SECONDS: f64 = 36.0;
-/// One port for the server, one for its controller, two for a server started by a case, four for a cluster, and one for
-/// TLS.
-const PORTS_PER_SERVER: u16 = 9;
+/// One port for the server, one for its controller, two for a server started by a case, one for TLS, and those of a
+/// cluster.
+const PORTS_PER_SERVER: u16 = 5 + Cluster::PORTS;
 
 /// A server of the run.
 pub(crate) struct Slot {
@@ -59,6 +60,8 @@ pub(crate) struct Conditions<'a> {
     pub(crate) idle_wait: std::time::Duration,
     /// The client programs.
     pub(crate) clients: &'a Clients,
+    /// Primes memory.
+    pub(crate) page_cache: &'a PageCache,
 }
 
 impl Slot {
@@ -83,8 +86,8 @@ impl Slot {
             work,
             address: address(port),
             own_address: address(port + 2),
-            cluster_address: address(port + 4),
-            tls_address: address(port + 8),
+            cluster_address: address(port + 5),
+            tls_address: address(port + 4),
             target: address(port).into(),
             running: None,
             own_settings: Vec::new(),
@@ -106,16 +109,21 @@ impl Slot {
         }
     }
 
-    /// Starts what the case needs on an empty folder, unless it is running: a cluster, or a server with or without TLS.
+    /// Starts what the case needs on an empty folder, unless it is running: a cluster or a server, with or without TLS.
     ///
     /// # Errors
     /// If a server cannot be started.
     pub(crate) fn ensure_running(&mut self, spec: &Spec) -> Result<()> {
         // The floor server stands in for the leader alone.
         if spec.cluster && self.launcher.role() != Role::Floor {
-            if self.cluster.is_none() {
-                self.cluster =
-                    Some(Cluster::start(self.launcher.as_ref(), &self.cluster_folder(), self.cluster_address)?);
+            if self.cluster.as_ref().is_none_or(|cluster| cluster.tls().is_ok() != spec.tls) {
+                self.discard_cluster()?;
+                self.cluster = Some(Cluster::start(
+                    self.launcher.as_ref(),
+                    &self.cluster_folder(),
+                    self.cluster_address,
+                    spec.tls,
+                )?);
             }
             return Ok(());
         }
@@ -195,6 +203,7 @@ impl Slot {
             round: self.contexts.replace(self.contexts.get() + 1),
             scale: conditions.scale,
             clients: conditions.clients,
+            page_cache: conditions.page_cache,
         })
     }
 

@@ -19,6 +19,8 @@ use crate::socket::Target;
 pub(crate) struct TlsListener {
     /// A PEM file with the private key and its certificate.
     pub(crate) key_store: PathBuf,
+    /// A PEM file with the certificate alone.
+    pub(crate) trust_store: PathBuf,
     /// The way to connect. It offers one cipher suite and one curve, and resumes no session, so that all servers do
     /// the same work.
     pub(crate) target: Target,
@@ -34,6 +36,8 @@ impl TlsListener {
         let certificate = CertificateParams::new([address.ip().to_string()])?.self_signed(&key)?;
         let key_store = folder.join("server.pem");
         std::fs::write(&key_store, key.serialize_pem() + &certificate.pem())?;
+        let trust_store = folder.join("trusted.pem");
+        std::fs::write(&trust_store, certificate.pem())?;
         let mut trusted = RootCertStore::empty();
         trusted.add(certificate.der().clone())?;
         let mut provider = CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..cryptography() };
@@ -43,7 +47,7 @@ impl TlsListener {
             .with_root_certificates(trusted)
             .with_no_client_auth();
         client.resumption = Resumption::disabled();
-        Ok(Self { key_store, target: Target { address, tls: Some(Arc::new(client)) } })
+        Ok(Self { key_store, trust_store, target: Target { address, tls: Some(Arc::new(client)) } })
     }
 }
 

@@ -6,10 +6,12 @@ use std::time::Instant;
 
 use anyhow::Result;
 
+use super::applications::Applications;
 use super::process::{LIMIT, Process};
 use crate::server::kafka::Kafka;
 
-const SOURCE: &str = include_str!("../../kafka/RunTools.java");
+const RUN_TOOLS: &str = include_str!("../../kafka/RunTools.java");
+const APPLICATIONS: &str = include_str!("../../kafka/Applications.java");
 /// The heap that kafka-producer-perf-test.sh sets. The locale fixes the format of the numbers in the output.
 const JVM: [&str; 4] = ["-Xmx512M", "-XX:+UseG1GC", "-Duser.language=en", "-Duser.country=US"];
 const END_OF_OUTPUT: &str = ".";
@@ -36,7 +38,7 @@ impl JavaTools {
     /// # Errors
     /// If the tool fails or does not end in time. The next call then starts a new JVM.
     pub(crate) fn call(&self, line: &str) -> Result<Vec<String>> {
-        let mut jvm = self.jvm.take().map_or_else(|| self.start(), Ok)?;
+        let mut jvm = self.jvm.take().map_or_else(|| self.start("RunTools.java", RUN_TOOLS, &[]), Ok)?;
         jvm.write_line(&format!("org.apache.kafka.tools.{line}"))?;
         let deadline = Instant::now() + LIMIT;
         let mut lines = Vec::new();
@@ -50,9 +52,18 @@ impl JavaTools {
         Ok(lines)
     }
 
-    fn start(&self) -> Result<Process> {
-        let source = self.folder.path().join("RunTools.java");
-        std::fs::write(&source, SOURCE)?;
-        Process::start("the JVM of Kafka's tools", self.kafka.java().args(JVM).arg(source))
+    /// Starts another JVM, for applications.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub(crate) fn applications(&self) -> Result<Applications> {
+        // At their rate, the second compiler would take a large part of a core from the brokers for many minutes.
+        self.start("Applications.java", APPLICATIONS, &["-XX:TieredStopAtLevel=1"]).map(Applications)
+    }
+
+    fn start(&self, name: &'static str, source: &str, options: &[&str]) -> Result<Process> {
+        let file = self.folder.path().join(name);
+        std::fs::write(&file, source)?;
+        Process::start(name, self.kafka.java().args(JVM).args(options).arg(file))
     }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
+use super::applications::Applications;
 use super::process::{LIMIT, Process};
 
 const PROGRAM: &str = "dohle-bench-librdkafka";
@@ -51,6 +52,14 @@ impl Librdkafka {
         disturb()?;
         process.close_input();
         report(process)
+    }
+
+    /// Starts a process for applications.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub(crate) fn applications(&self) -> Result<Applications> {
+        self.start("applications").map(Applications)
     }
 
     fn start(&self, line: &str) -> Result<Process> {

@@ -1,5 +1,6 @@
 //! The programs that are clients of every broker: Kafka's own Java tools, librdkafka, and the tools in Dohle's binary.
 
+pub(crate) mod applications;
 pub(crate) mod java;
 pub(crate) mod librdkafka;
 pub(crate) mod output;
@@ -21,6 +22,8 @@ pub(crate) enum Client {
     Java,
     /// librdkafka.
     Librdkafka,
+    /// Both.
+    JavaAndLibrdkafka,
 }
 
 /// The clients of a run.
@@ -59,6 +62,7 @@ impl Clients {
         match client {
             Client::Java => self.java().map(drop),
             Client::Librdkafka => self.librdkafka().map(drop),
+            Client::JavaAndLibrdkafka => self.java().and(self.librdkafka()).map(drop),
         }
     }
 }

@@ -37,7 +37,7 @@ impl Process {
     /// Writes a line to the standard input.
     pub(super) fn write_line(&mut self, line: &str) -> Result<()> {
         let input = self.child.stdin.as_mut().context("the input is closed")?;
-        writeln!(input, "{line}").with_context(|| format!("write to {}", self.name))
+        input.write_all(format!("{line}\n").as_bytes()).with_context(|| format!("write to {}", self.name))
     }
 
     /// Ends the standard input.

@@ -142,6 +142,21 @@ impl Fetch {
     }
 }
 
+/// The part of a Fetch request for these partitions and offsets of a topic.
+pub(crate) fn fetch_topic(topic: &str, positions: impl IntoIterator<Item = (i32, i64)>) -> FetchTopic {
+    let partition = |(partition, fetch_offset)| FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    FetchTopic {
+        topic: topic.to_owned(),
+        partitions: positions.into_iter().map(partition).collect(),
+        ..Default::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use dohle_protocol::Reader;

@@ -6,6 +6,8 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
+use super::memory::{PageCache, meminfo_bytes};
+
 /// The machine and the conditions of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Facts {
@@ -15,6 +17,9 @@ pub(crate) struct Facts {
     pub(crate) cpus: usize,
     /// Memory size in bytes.
     pub(crate) memory_bytes: u64,
+    /// Whether the page cache was full when records were written.
+    #[serde(default)]
+    pub(crate) has_full_page_cache: bool,
     /// Kernel release.
     pub(crate) kernel: String,
     /// File system and device of the folder for the brokers' data.
@@ -31,17 +36,17 @@ pub(crate) struct Facts {
 
 impl Facts {
     /// Collects the information. `work` is the folder for the brokers' data.
-    pub(crate) fn gather(work: &Path, network: String) -> Self {
+    pub(crate) fn gather(work: &Path, network: String, page_cache: &PageCache) -> Self {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let field = |text: &str, name: &str| {
             let line = text.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned();
             line.split_once(':').map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
         };
-        let memory = field(&text("/proc/meminfo"), "MemTotal");
         Self {
             processor: field(&text("/proc/cpuinfo"), "model name"),
             cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-            memory_bytes: memory.trim_end_matches(" kB").parse::<u64>().unwrap_or(0) * 1024,
+            memory_bytes: meminfo_bytes("MemTotal").unwrap_or(0),
+            has_full_page_cache: matches!(page_cache, PageCache::Full(_)),
             kernel: text("/proc/sys/kernel/osrelease").trim().to_owned(),
             file_system: first_line(Command::new("df").args(["--output=fstype,source"]).arg(work), |line| {
                 !line.starts_with("Type")

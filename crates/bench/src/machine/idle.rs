@@ -29,13 +29,13 @@ pub(crate) fn wait_until_idle(limit: Duration) -> Result<f64> {
 
 /// Ticks since boot, summed over all CPUs.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Ticks {
+pub(crate) struct Ticks {
     idle: u64,
     all: u64,
 }
 
 impl Ticks {
-    fn now() -> Result<Self> {
+    pub(crate) fn now() -> Result<Self> {
         Self::parse(&std::fs::read_to_string("/proc/stat")?).context("unexpected format of /proc/stat")
     }
 
@@ -46,7 +46,7 @@ impl Ticks {
         Some(Self { idle: numbers.get(3)? + numbers.get(4)?, all: numbers.iter().take(8).sum() })
     }
 
-    fn idle_share_since(self, before: Self) -> f64 {
+    pub(crate) fn idle_share_since(self, before: Self) -> f64 {
         let all = self.all.saturating_sub(before.all);
         if all == 0 { 1.0 } else { self.idle.saturating_sub(before.idle) as f64 / all as f64 }
     }

@@ -119,6 +119,9 @@ fn rows(results: &Results) -> String {
         if let Some(measured) = &case.measured {
             let _ = write!(text, " Measured in a run of its own: {measured}.");
         }
+        if let Some(build) = case.build {
+            let _ = write!(text, " Dohle was {}.", build.description());
+        }
         text += "\n\n";
     }
     text
@@ -146,6 +149,11 @@ fn conditions(results: &Results) -> String {
     );
     let _ = writeln!(text, "- Linux {}, {}", machine.kernel, machine.file_system);
     let _ = writeln!(text, "- network: {}", machine.network);
+    text += if machine.has_full_page_cache {
+        "- page cache: full\n"
+    } else {
+        "- page cache: not full; free pages were recycled\n"
+    };
     if let Some(java) = &machine.java {
         let _ = writeln!(text, "- Java: {java}");
     }

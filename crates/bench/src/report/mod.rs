@@ -40,7 +40,7 @@ pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
 pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let mut results = Results::load(&options.results)?;
     for later in &options.add {
-        results.add(Results::load(later)?).with_context(|| later.display().to_string())?;
+        results.add_of_any_build(Results::load(later)?).with_context(|| later.display().to_string())?;
     }
     let samples = serde_json::to_string(&results)? + "\n";
     note_missing_cases(&mut results);

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::figures::{self, number};
 use super::picture;
-use crate::headlines::{HEADLINES, Headline};
+use crate::headlines::{HEADLINES, Headline, LOADS};
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
 use crate::server::Role;
@@ -25,7 +25,7 @@ pub(super) fn summary(results: &Results, folder: &str) -> String {
         let cells = cells(results, line).unwrap_or_else(|| "- | - | not measured".to_owned());
         let _ = writeln!(text, "| {} | {cells} |", line.label);
     }
-    text + "\n" + &conditions(results)
+    format!("{text}\n{LOADS}\n\n{}", conditions(results))
 }
 
 /// Replaces what stands between the markers of a README.
@@ -88,6 +88,10 @@ fn conditions(results: &Results) -> String {
     if cases.iter().map(|case| &case.measured).collect::<BTreeSet<_>>().len() > 1 {
         text += "\nThe lines come from several runs; the two figures of a line are always from the same.";
     }
+    let other_builds = cases.iter().filter_map(|case| Some((&case.spec.name, case.build?.description())));
+    for (name, build) in other_builds.collect::<BTreeSet<_>>() {
+        let _ = write!(text, "\nThe case `{name}` was measured with {build} instead.");
+    }
     if results.scale < 1.0 {
         text += "\n**This was not a full run, so its figures mean little.**";
     }
@@ -97,6 +101,7 @@ fn conditions(results: &Results) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::results::Build;
     use crate::results::tests::results;
     use crate::steadiness::WarmUp;
 
@@ -134,6 +139,15 @@ pub(super) mod tests {
         results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
         let text = summary(&results, ".");
         assert!(text.contains("9.00 us † | unstable: no claim") && text.contains("not yet steady"), "{text}");
+    }
+
+    #[test]
+    fn line_of_another_build_says_so() {
+        let mut results = failover([3.0; 5]);
+        for (build, is_named) in [(Build::Quick, true), (Build::Dist, false)] {
+            results.add_of_any_build(Results { build, ..failover([3.0; 5]) }).unwrap();
+            assert_eq!(summary(&results, ".").contains("`failover` was measured with the binary of"), is_named);
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::clients::Clients;
 use crate::load::drive::{Closed, Ending, Outcome, Plan, Scheduled};
 use crate::load::exchange::Exchange;
 use crate::load::meter::Window;
-use crate::machine::memory;
+use crate::machine::memory::PageCache;
 use crate::server::cluster::Cluster;
 use crate::server::{Launcher, Running};
 use crate::socket::Target;
@@ -46,6 +46,8 @@ pub(crate) struct Context<'a> {
     pub(crate) scale: f64,
     /// The client programs.
     pub(crate) clients: &'a Clients,
+    /// Primes memory.
+    pub(crate) page_cache: &'a PageCache,
 }
 
 impl Context<'_> {
@@ -74,7 +76,7 @@ impl Context<'_> {
     /// # Errors
     /// If the disk fails.
     pub(crate) fn prime(&self) -> Result<()> {
-        memory::prime(self.work, self.count(PRIMING_BYTES, 1 << 20))
+        self.page_cache.prime(self.count(PRIMING_BYTES, 1 << 20))
     }
 
     /// Primes memory for `bytes` of new data, and a quarter more for headers and for the buffers of the client.
@@ -82,7 +84,7 @@ impl Context<'_> {
     /// # Errors
     /// If the disk fails.
     pub(crate) fn prime_for(&self, bytes: u64) -> Result<()> {
-        memory::prime(self.work, bytes * 5 / 4)
+        self.page_cache.prime(bytes * 5 / 4)
     }
 
     /// The shared cluster.

@@ -14,6 +14,7 @@ mod lifecycle;
 mod metrics;
 mod partitions;
 mod produce;
+mod production_like;
 mod real_client;
 mod recovery;
 mod replication;
@@ -85,6 +86,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(java_client::cases());
     cases.push(Box::new(failover::Failover));
     cases.extend(share_groups::cases());
+    cases.extend(production_like::cases());
     cases.sort_by_key(|case| case.spec().row);
     cases
 }
@@ -98,7 +100,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=31).collect());
+        assert_eq!(rows, (1..=32).collect());
     }
 
     #[test]
@@ -130,9 +132,9 @@ mod tests {
     }
 
     #[test]
-    fn short_form_guards_its_six_rows() {
+    fn short_form_guards_its_seven_rows() {
         let guarded: BTreeSet<u32> =
             all().iter().map(|case| case.spec()).filter(|spec| spec.guard.is_some()).map(|spec| spec.row).collect();
-        assert_eq!(guarded, BTreeSet::from([1, 2, 4, 10, 12, 18]));
+        assert_eq!(guarded, BTreeSet::from([1, 2, 4, 10, 12, 18, 32]));
     }
 }

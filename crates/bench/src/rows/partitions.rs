@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dohle_protocol::ApiKey;
-use dohle_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use dohle_protocol::messages::fetch_request::FetchRequest;
 use dohle_protocol::messages::fetch_response::FetchResponse;
 use dohle_protocol::messages::metadata_request::MetadataRequest;
 use dohle_protocol::messages::metadata_response::MetadataResponse;
@@ -191,14 +191,7 @@ fn session(context: &Context<'_>, admin: &mut Admin, all: i32) -> Result<f64> {
 }
 
 fn fetch(admin: &mut Admin, session_id: i32, session_epoch: i32, partitions: &[(i32, i64)]) -> Result<FetchResponse> {
-    let partition = |(partition, fetch_offset): &(i32, i64)| FetchPartition {
-        partition: *partition,
-        fetch_offset: *fetch_offset,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
-    let partitions: Vec<FetchPartition> = partitions.iter().map(partition).collect();
-    let topic = FetchTopic { topic: TOPIC.to_owned(), partitions, ..Default::default() };
+    let topic = requests::fetch_topic(TOPIC, partitions.iter().copied());
     let request = FetchRequest {
         // The first fetch creates the session and returns no records, so it need not wait for any.
         max_wait_ms: if session_epoch == 0 { 0 } else { 500 },
@@ -209,7 +202,5 @@ fn fetch(admin: &mut Admin, session_id: i32, session_epoch: i32, partitions: &[(
         topics: if topic.partitions.is_empty() { Vec::new() } else { vec![topic] },
         ..Default::default()
     };
-    let response: FetchResponse = admin.call(ApiKey::Fetch, versions::FETCH, &request).context("fetch in a session")?;
-    ensure!(response.error_code == 0, "fetch in a session: error {}", response.error_code);
-    Ok(response)
+    admin.fetch(&request)
 }

@@ -1,19 +1,22 @@
-//! Three servers of one kind that form a cluster. The first one is also the controller.
+//! Three servers of one kind that form a cluster. The first one is also the controller. A cluster with TLS is set up
+//! for production instead: all nodes are controllers, and committed offsets have three replicas.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::iter::once;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, absolute};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dohle_nodes::{Nodes, Roles};
+use dohle_nodes::{Listener, Node, Nodes, Purpose, Roles};
 
 use super::{Launcher, Running, listen_at};
 use crate::admin::Admin;
 use crate::interrupt::wait_for;
 use crate::machine::process::CpuClock;
+use crate::socket::Target;
+use crate::tls::TlsListener;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const ASK_EVERY: Duration = Duration::from_millis(5);
@@ -27,24 +30,37 @@ pub(crate) struct Cluster {
     /// How the nodes are started. Their processes are in the fields above, which measure them.
     nodes: Nodes,
     first: SocketAddr,
+    /// The listener of node 1. All nodes have the same key.
+    tls: Option<TlsListener>,
 }
 
 impl Cluster {
     /// The number of nodes.
     pub(crate) const SIZE: u16 = 3;
+    /// Each node has a port without TLS, one with TLS, and one as a controller.
+    pub(crate) const PORTS: u16 = 3 * Self::SIZE;
     /// The replicas of three partitions, of which each node leads one.
     pub(crate) const SPREAD: [[u16; 3]; 3] = [[1, 2, 3], [2, 3, 1], [3, 1, 2]];
 
-    /// Starts a cluster with its data in `folder`. Its ports are `first` for the controller and the following ones for
-    /// the brokers.
+    /// Starts a cluster with its data in `folder`, and its ports from `first` on. If it has TLS, only the benchmark's
+    /// administration connects without.
     ///
     /// # Errors
     /// If a server does not start.
-    pub(crate) fn start(launcher: &dyn Launcher, folder: &Path, first: SocketAddr) -> Result<Self> {
-        let roles = [(1, Roles::Combined), (2, Roles::Broker), (3, Roles::Broker)];
+    pub(crate) fn start(launcher: &dyn Launcher, folder: &Path, first: SocketAddr, has_tls: bool) -> Result<Self> {
+        std::fs::create_dir_all(folder)?;
+        let tls = has_tls.then(|| TlsListener::new(&absolute(folder)?, tls_address(first, 1))).transpose()?;
+        let others = if has_tls { Roles::Combined } else { Roles::Broker };
+        let roles = [(1, Roles::Combined), (2, others), (3, others)];
         let mut builder = launcher.builder(folder, &roles)?.settings("min.insync.replicas=2");
         for id in 1..=Self::SIZE {
-            builder = builder.node(id.into(), |node| listen_at(node, address(first, id), first.port()));
+            builder = builder.node(id.into(), |node| {
+                listen_at(node, address(first, id), address(first, 2 * Self::SIZE + id).port());
+                if let Some(tls) = &tls {
+                    secure(node, tls, tls_address(first, id));
+                    node.set("offsets.topic.replication.factor=3");
+                }
+            });
         }
         let nodes = builder.format()?;
         let started = (1..=Self::SIZE).map(|id| Ok((id, start(launcher, &nodes, first, id)?)));
@@ -56,7 +72,7 @@ impl Cluster {
         wait_for("registration of all brokers", LIMIT, ASK_EVERY, || {
             Ok((controller.admin()?.broker_count()? == usize::from(Self::SIZE)).then_some(()))
         })?;
-        Ok(Self { controller, brokers: RefCell::new(brokers), nodes, first })
+        Ok(Self { controller, brokers: RefCell::new(brokers), nodes, first, tls })
     }
 
     /// Node 1.
@@ -67,6 +83,22 @@ impl Cluster {
     /// The address of a node for clients.
     pub(crate) fn address(&self, id: u16) -> SocketAddr {
         address(self.first, id)
+    }
+
+    /// The listener of node 1 that has TLS.
+    ///
+    /// # Errors
+    /// If the cluster has no TLS.
+    pub(crate) fn tls(&self) -> Result<&TlsListener> {
+        self.tls.as_ref().context("the cluster has no TLS")
+    }
+
+    /// The way to connect to a node with TLS.
+    ///
+    /// # Errors
+    /// If the cluster has no TLS.
+    pub(crate) fn tls_target(&self, id: u16) -> Result<Target> {
+        Ok(Target { address: tls_address(self.first, id), ..self.tls()?.target.clone() })
     }
 
     /// The CPU clocks of the running nodes, ordered by their ids.
@@ -88,8 +120,11 @@ impl Cluster {
     /// If the controller refuses, or a partition does not become available.
     pub(crate) fn create_topic(&self, topic: &str, replicas: &[[u16; 3]]) -> Result<()> {
         self.controller.admin()?.create_replicated_topic(topic, replicas)?;
-        for (partition, replicas) in (0..).zip(replicas) {
-            Admin::connect(self.address(replicas[0]))?.await_end_offset(topic, partition)?;
+        for id in 1..=Self::SIZE {
+            let led: Vec<i32> = (0..).zip(replicas).filter(|(_, it)| it[0] == id).map(|(index, _)| index).collect();
+            if !led.is_empty() {
+                Admin::connect(self.address(id))?.await_end_offsets(topic, &led)?;
+            }
         }
         Ok(())
     }
@@ -155,7 +190,24 @@ impl Cluster {
 }
 
 fn address(first: SocketAddr, id: u16) -> SocketAddr {
-    SocketAddr::new(first.ip(), first.port() + id)
+    SocketAddr::new(first.ip(), first.port() + id - 1)
+}
+
+fn tls_address(first: SocketAddr, id: u16) -> SocketAddr {
+    address(first, Cluster::SIZE + id)
+}
+
+/// Adds a listener with TLS for clients and brokers, and has the controllers use TLS, too.
+fn secure(node: &mut Node, tls: &TlsListener, address: SocketAddr) {
+    for listener in node.listeners.iter_mut().filter(|listener| listener.purpose == Purpose::Controllers) {
+        listener.protocol = "SSL";
+    }
+    let mut listener = Listener::new("SSL", "SSL", Purpose::Brokers).on(&address.ip().to_string());
+    listener.port = address.port();
+    node.listeners.push(listener);
+    for (store, file) in [("keystore", &tls.key_store), ("truststore", &tls.trust_store)] {
+        node.set(&format!("ssl.{store}.type=PEM\nssl.{store}.location={}", file.display()));
+    }
 }
 
 fn start(launcher: &dyn Launcher, nodes: &Nodes, first: SocketAddr, id: u16) -> Result<Running> {
