@@ -183,8 +183,9 @@ impl ShareFetch {
         }
     }
 
+    /// Idle partitions take no share of the bytes.
     fn partition_max_bytes(&self) -> usize {
-        (self.limits.max_bytes / self.partition_count).max(1)
+        (self.limits.max_bytes / self.targets.len().max(1)).max(1)
     }
 
     /// Whether the records to acquire may amount to `min_bytes`, or the client has to learn of something else.
@@ -375,7 +376,8 @@ impl ShareFetch {
         let log = Arc::clone(self.targets[index].share.log());
         let directory = Arc::clone(log.directory());
         let is_elsewhere = |target: &Target| !Arc::ptr_eq(target.share.log().directory(), &directory);
-        let patience = self.targets.iter().any(is_elsewhere).then_some(OTHER_DISK_WAIT_MAX);
+        let may_be_idle_elsewhere = self.targets.len() < self.partition_count && log.has_other_directories();
+        let patience = (may_be_idle_elsewhere || self.targets.iter().any(is_elsewhere)).then_some(OTHER_DISK_WAIT_MAX);
         let read = move || {
             let _reading = log.directory().reading();
             let (slice, listed) = log.reader().list_batches(&query, Waiting::ForDisk)?;

@@ -70,6 +70,11 @@ impl Lease {
         *self.awaited.get_or_insert(now)
     }
 
+    /// Notes an earlier fetch that has passed over the window, because it was idle.
+    pub(super) fn note_idle_fetch(&mut self, at: Duration) {
+        self.visited = self.visited.max(at);
+    }
+
     /// Notes a fetch, and returns whether the window should be verified even if it has no records. The offsets of a
     /// group only change while it has no members, so that is mostly after a gap between fetches.
     pub(super) fn visit(&mut self, now: Duration) -> bool {
@@ -118,5 +123,7 @@ mod tests {
         assert_eq!(first, LEASE + IDLE_INTERVAL);
         lease.renew(first, first);
         assert!(lease.visit(first + LEASE));
+        lease.note_idle_fetch(first + 3 * LEASE);
+        assert!(!lease.visit(first + 3 * LEASE + LEASE / 2), "fetches for which it is idle leave no gap");
     }
 }

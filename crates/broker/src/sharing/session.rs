@@ -55,7 +55,7 @@ impl State {
         self.partitions.end_idleness(id);
         self.unmarked.take_if(|(other, _)| *other == id);
         if let Some(share) = share.upgrade() {
-            share.end_idleness(&self.marks);
+            share.end_idleness(&self.marks, self.last_fetch);
         }
         Some(share)
     }
@@ -196,10 +196,10 @@ impl SessionFetch {
 
     /// Lets `note_results` work on the session. Then makes those of `quiet` idle that still have no news.
     pub(crate) fn end(&self, quiet: &[Arc<SharePartition>], note_results: impl FnOnce(&mut ShareSession)) {
-        let State { partitions, idle, marks, fetches, .. } = &mut *self.session.state.lock();
+        let State { partitions, idle, marks, fetches, last_fetch, .. } = &mut *self.session.state.lock();
         note_results(partitions);
         for share in quiet.iter().filter(|_| *fetches == self.number) {
-            if partitions.begin_idleness(share.id(), || share.begin_idleness(marks)) {
+            if partitions.begin_idleness(share.id(), || share.begin_idleness(marks, *last_fetch)) {
                 idle.insert(share.id(), Arc::downgrade(share));
             }
         }

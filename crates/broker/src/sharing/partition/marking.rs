@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use tokio::time::Instant;
+
 use super::{Phase, SharePartition, State};
 use crate::sharing::waiters::Marks;
 
@@ -16,7 +18,7 @@ impl SharePartition {
     }
 
     /// Returns whether it has no news. If so, the next ones leave a mark.
-    pub(in crate::sharing) fn begin_idleness(&self, marks: &Arc<Marks>) -> bool {
+    pub(in crate::sharing) fn begin_idleness(&self, marks: &Arc<Marks>, last_fetch: Instant) -> bool {
         // The session is added first, so that no change falls in between.
         let mut state = self.state.lock();
         state.waiters.add_session(marks);
@@ -24,13 +26,15 @@ impl SharePartition {
         drop(state);
         let has_news = self.has_news();
         if has_news {
-            self.end_idleness(marks);
+            self.end_idleness(marks, last_fetch);
         }
         !has_news
     }
 
-    pub(in crate::sharing) fn end_idleness(&self, marks: &Marks) {
+    /// `last_fetch` is when the session last asked for its records.
+    pub(in crate::sharing) fn end_idleness(&self, marks: &Marks, last_fetch: Instant) {
         let mut state = self.state.lock();
+        state.lease.note_idle_fetch(last_fetch - self.services.origin);
         state.waiters.remove_session(marks);
         self.stop_watching_if_unawaited(&state);
     }
