@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{FollowError, PartitionLog, batch_headers, has_gap};
+use dohle_log::{FollowError, PartitionLog, TruncationCause, batch_headers, has_gap};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_seams::Fault;
 use tokio::time::Instant;
@@ -351,7 +351,7 @@ impl Partition {
 
     fn truncate(&self, log: &mut PartitionLog, end: Offset) -> Result<(), FollowingError> {
         let was_compacted = end < self.reader().cleaned_end();
-        self.truncate_log(log, end).map_err(halfway)?;
+        self.truncate_log(log, end, TruncationCause::Divergence).map_err(halfway)?;
         if end < self.reader().log_start_offset() {
             // The leader's log ends before the first segment of this one, as after the election of an empty replica.
             log.restart_at(end, self.environment.clock.now_ms()).map_err(halfway)?;
@@ -386,7 +386,8 @@ impl Partition {
             self.cancel_resync(leader_epoch);
             if self.may_have_stale_limits() {
                 // These may have moved the leader's start past records that only this replica has.
-                self.truncate_log(log, self.reader().log_start_offset()).map_err(halfway)?;
+                self.truncate_log(log, self.reader().log_start_offset(), TruncationCause::Retention)
+                    .map_err(halfway)?;
             }
             log.restart_at(start, now_ms).map_err(halfway)?;
             self.high_watermark.store(start.0, Ordering::SeqCst);

@@ -24,6 +24,8 @@ use crate::partition::Partition;
 
 /// How long a broker distrusts the limits of a rebuilt quorum, from each start on.
 const STALE_LIMITS_TIME: Duration = Duration::from_hours(24);
+/// Expired records leave one in this many bytes of the disk free, for moves and for the copy of a diverged tail.
+const FREE_BESIDE_EXPIRED: u64 = 10;
 
 /// The limits for the truncated records of one log directory. `None` is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,7 +102,7 @@ impl Partition {
     }
 
     /// Truncates the log of this follower to `end`. Blocks.
-    pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
+    pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset, cause: TruncationCause) -> io::Result<()> {
         let (before, high_watermark) = (self.reader().log_end_offset(), self.high_watermark());
         let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
         if end >= before || (was_in_sync && end >= high_watermark) {
@@ -116,13 +118,8 @@ impl Partition {
             total_bytes => space.usable_bytes.saturating_sub(resume_bytes(total_bytes)),
         };
         let (now_ms, random) = (clock.now_ms(), randomness.below(u64::MAX));
-        let mut keeper = directory.log_directory().truncation_keeper(
-            topic_partition,
-            TruncationCause::Divergence,
-            now_ms,
-            random,
-            room_bytes,
-        );
+        let mut keeper =
+            directory.log_directory().truncation_keeper(topic_partition, cause, now_ms, random, room_bytes);
         let truncated = log.truncate_and_keep(end, Some(&mut keeper));
         let KeptTruncation { path, kept_bytes, discarded_bytes } = keeper.kept();
         directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
@@ -168,7 +165,13 @@ impl HostedDirectory {
             let folders = self.log_directory().truncated_folders()?;
             let found_bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
             self.truncated().size_bytes.store(found_bytes, Ordering::Relaxed);
+            let space = environment.disk.space(self.path())?;
+            let expired_excess = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
             for folder in folders {
+                let missing_bytes = match folder.cause {
+                    TruncationCause::Retention => missing_bytes.max(expired_excess),
+                    TruncationCause::Divergence => missing_bytes,
+                };
                 let age_ms = u64::try_from(environment.clock.now_ms() - folder.truncated_at_ms).unwrap_or(0);
                 let reason = if retention.time_ms.is_some_and(|limit| age_ms >= limit) {
                     "log.truncated.retention.ms"

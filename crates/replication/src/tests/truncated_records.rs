@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
+use dohle_log::TruncationCause;
 use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, Uuid};
 use dohle_seams::Disk;
@@ -24,7 +25,7 @@ async fn ten_records() -> Fixture {
 }
 
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
-    partition.truncate_log(&mut partition.lock_log(), Offset(offset)).unwrap();
+    partition.truncate_log(&mut partition.lock_log(), Offset(offset), TruncationCause::Divergence).unwrap();
     assert_eq!(end(partition), Offset(offset));
 }
 
@@ -104,6 +105,19 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
+    let fixture = ten_records().await;
+    fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
+    truncate(&fixture, 3);
+    fixture.partition.delete_old_segments();
+    for (capacity_percent, first) in [(120, 0), (105, 3), (105, 3)] {
+        fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() * capacity_percent / 100));
+        fixture.directory.delete_truncated(&fixture.environment, TruncatedRetention::default(), 0);
+        assert_eq!(kept(&fixture).concat(), Vec::from_iter(first..10));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn follower_keeps_its_log_from_before_a_rebuild_if_the_start_of_the_leader_has_passed_it() {
     let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
     fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
@@ -115,6 +129,7 @@ async fn follower_keeps_its_log_from_before_a_rebuild_if_the_start_of_the_leader
     });
     fixture.partition.restart_as_follower(leader_epoch, Offset(20)).unwrap();
     assert_eq!((end(&fixture.partition), kept(&fixture).concat()), (Offset(20), (0..10).collect()));
+    assert_eq!(fixture.directory.log_directory().truncated_folders().unwrap()[0].cause, TruncationCause::Retention);
 }
 
 #[tokio::test(start_paused = true)]
