@@ -174,6 +174,8 @@ pub(super) struct LogOffsets {
     end_offset: i64,
     /// For each offset that was asked for, that of the next record, and its age in milliseconds.
     next_records: BTreeMap<i64, (i64, i64)>,
+    /// Whether the leader has looked for these records.
+    has_searched: bool,
 }
 
 impl LogOffsets {
@@ -185,7 +187,13 @@ impl LogOffsets {
             (offset, (next, answer.ages_ms.get(index).copied().unwrap_or(-1)))
         };
         let next_records = asked.into_iter().enumerate().map(next_record).collect();
-        Self { log_start_offset, last_stable_offset, end_offset, next_records }
+        Self {
+            log_start_offset,
+            last_stable_offset,
+            end_offset,
+            next_records,
+            has_searched: !answer.next_offsets.is_empty(),
+        }
     }
 
     /// Advances the `search` for which the leader was asked.
@@ -195,7 +203,8 @@ impl LogOffsets {
         let age = u64::try_from(age_ms).ok().map(|age_ms| Duration::from_millis(age_ms.max(1)));
         search.reached = next.max(first);
         if log_start_offset <= search.empty_until {
-            (search.empty_until, search.has_record) = (search.reached, age.is_some());
+            let is_found = self.has_searched && next < end && age_ms != CUT_SHORT;
+            (search.empty_until, search.has_record) = (search.reached, is_found || age.is_some());
         }
         if position == Position::Uncommitted {
             search.first_end.get_or_insert(end);
