@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dohle_protocol::messages::create_acls_request::AclCreation;
-use dohle_protocol::messages::share_fetch_request::ForgottenTopic;
+use dohle_protocol::messages::share_fetch_request::{FetchPartition, ForgottenTopic};
 use dohle_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ShareFetchResponse,
 };
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{EARLIEST, GROUP, RETRY, TOPIC, WAIT_MS, Worker, produce, start};
 use crate::authorization::AUTHORIZER;
-use crate::simulation::share_consumer::{ACCEPT, RELEASE};
+use crate::simulation::share_consumer::{ACCEPT, RELEASE, deliveries};
 use crate::simulation::simulate;
 
 const LONG_WAIT_MS: i32 = 60_000;
@@ -70,6 +70,26 @@ fn record_goes_to_the_fetch_that_has_waited_longest_and_not_to_one_that_has_forg
         let fetching = first.client.call(ApiKey::ShareFetch, 2, &request);
         let response: ShareFetchResponse = tokio::join!(fetching, produce(&mut client, 1..2)).0.unwrap();
         assert_eq!((response.responses, second.fetch().await), (vec![], vec![(1, 1)]));
+    });
+}
+
+#[test]
+fn busy_partition_gets_all_bytes_of_a_fetch() {
+    simulate(5, |mut world| async move {
+        let (_node, mut client) = (world.start().await, world.connect());
+        client.create_topic(TOPIC, 20, &[]).await.unwrap();
+        let mut worker = Worker::join(&world, "one").await;
+        for offsets in [0..0, 0..10] {
+            for offset in offsets.clone() {
+                produce(&mut client, offset..offset + 1).await;
+            }
+            let mut request = worker.session.fetch_request(WAIT_MS, &[]);
+            request.max_bytes = 2000;
+            request.topics[0].partitions =
+                (0..20).map(|partition_index| FetchPartition { partition_index, ..Default::default() }).collect();
+            let response: ShareFetchResponse = worker.client.call(ApiKey::ShareFetch, 2, &request).await.unwrap();
+            assert_eq!(Vec::from_iter(deliveries(&response).iter().map(|it| it.offset)), Vec::from_iter(offsets));
+        }
     });
 }
 

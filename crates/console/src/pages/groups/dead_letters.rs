@@ -228,6 +228,7 @@ pub(super) async fn confirm(request: Request) -> PageResult {
             @if is_all { ", and those of letters that arrive in the meantime" } ". It cannot be undone."
         }
         p { "They keep their partitions, keys and headers. Each is sent once, also if you repeat this." }
+        p { "A letter is named and skipped if it was perhaps sent before, or if its record is gone or may be another one." }
     };
     let body = match request.is_read_only() {
         true => html! { (ui::notice(Tone::Info, "This console is read-only", "")) (command) },
