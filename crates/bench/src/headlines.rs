@@ -25,8 +25,9 @@ const fn line(case: &'static str, metric: &'static str, label: &'static str) -> 
 
 /// Explains the loads that the lines name.
 pub(crate) const LOADS: &str = "\
-    The production-like cluster has TLS and 6,000 partitions with three replicas. Java and librdkafka applications send 100 records\n\
-    a second to a changing hundred of them, and consume all in groups. On the busy node, a Java producer sends records of 1 KiB at full speed.";
+    The production-like cluster has TLS and 6,000 partitions with three replicas. Java and librdkafka applications write to a changing\n\
+    hundred of them, and follow all in groups. They send only 20 records a second, because on two cores Kafka falls behind at 100, and\n\
+    each cluster has the machine to itself. On the busy node, a Java producer sends records of 1 KiB at full speed.";
 
 /// The lines. They are fixed, whichever broker wins them.
 pub(crate) const HEADLINES: [Headline; 7] = [

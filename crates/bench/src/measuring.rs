@@ -121,9 +121,29 @@ impl<'a> Measuring<'a> {
                 entrants.push(Entrant { slot: index, name, prepared: None, failures: 0 });
             }
         }
+        if !result.spec.alone {
+            return self.measure_in_turns(case, entrants, preparation_seconds);
+        }
+        let preparation_seconds = preparation_seconds / entrants.len() as f64;
+        for entrant in entrants {
+            for error in self.slots.iter_mut().filter_map(|slot| slot.discard().err()) {
+                self.progress.note(&format!("{error:#}"));
+            }
+            result.add_servers(self.measure_in_turns(case, vec![entrant], preparation_seconds)?);
+        }
+        Ok(result)
+    }
+
+    fn measure_in_turns(
+        &mut self,
+        case: &dyn Case,
+        mut entrants: Vec<Entrant>,
+        preparation_seconds: f64,
+    ) -> Result<CaseResult> {
+        let mut result = CaseResult::new(case.spec());
         self.prepare_all(case, &mut entrants, &mut result)?;
         self.progress.advance(preparation_seconds);
-        let round_seconds = self.round_seconds(&result.spec);
+        let round_seconds = result.spec.seconds * self.conditions.scale * entrants.len() as f64;
         let mut repeated = 0;
         loop {
             if !self.goes_on(&result, &entrants) {

@@ -126,6 +126,17 @@ impl CaseResult {
         }
     }
 
+    /// Adds the results of other servers in the same case.
+    pub(crate) fn add_servers(&mut self, other: Self) {
+        self.rounds.resize_with(self.rounds.len().max(other.rounds.len()), Round::default);
+        for (round, other) in self.rounds.iter_mut().zip(other.rounds) {
+            round.samples.extend(other.samples);
+            round.idle_before.extend(other.idle_before);
+        }
+        self.failures.extend(other.failures);
+        self.warm_ups.extend(other.warm_ups);
+    }
+
     /// The number of rounds that a server has completed.
     pub(crate) fn rounds_of(&self, server: &str) -> usize {
         self.rounds.iter().filter(|round| round.samples.contains_key(server)).count()

@@ -73,7 +73,7 @@ fn conditions(results: &Results) -> String {
          The middle half of the rounds lies within a fifth of the median, or else the table shows that half as a range.\n\
          \"At least\" compares the closest ends of both halves.\n\
          Dohle is {}. CPU is the time that all brokers use, and producers use `acks=all`.\n\
-         Kafka's memory includes the 1 GB heap that its start script sets.",
+         Kafka's memory includes the 1 GB heap that its start script sets for each node.",
         figures::rounds(counts),
         machine.cpus,
         machine.processor,

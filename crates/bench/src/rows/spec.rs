@@ -61,6 +61,9 @@ pub(crate) struct Spec {
     /// Properties that only Dohle has, as `name=value`, for a single server without TLS. Only Dohle runs such a case.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) own_settings: Vec<Text>,
+    /// Whether the servers are measured one after the other instead of in turns, because an idle one would disturb.
+    #[serde(default)]
+    pub(crate) alone: bool,
     /// Whether the case needs freshly started servers.
     pub(crate) fresh: bool,
     /// If set, the case is part of the short form and must not exceed this limit there.
@@ -90,6 +93,7 @@ impl Spec {
             cluster: false,
             tls: false,
             own_settings: Vec::new(),
+            alone: false,
             fresh: false,
             guard: None,
             recorded_kafka_over_floor: None,

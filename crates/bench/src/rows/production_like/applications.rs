@@ -22,11 +22,15 @@ use crate::statistics::ENOUGH_ROUNDS;
 const CPU: &str = "cpu_cores";
 const P50_MS: &str = "p50_ms";
 const IDLE: &str = "machine_idle_percent";
-const PER_SECOND: f64 = 100.0;
+/// On two cores, Kafka falls behind at five times this rate: each write has its followers' fetches visit all
+/// partitions, and librdkafka's writes to one broker wait for each other.
+const PER_SECOND: f64 = 20.0;
+/// A round in which the consumers get less of the rate has no cost and no latency, since it has only filled a queue.
+const SUSTAINED_SHARE: f64 = 0.95;
 /// The records that are sent while the producers connect.
-const UNMEASURED: usize = 200;
-/// These take ten seconds, in which consumers commit twice, and brokers write their high watermarks twice.
-const MEASURED: u64 = 1000;
+const UNMEASURED: usize = 100;
+/// These take 20 seconds. Consumers commit every five, and brokers write their high watermarks as often.
+const MEASURED: u64 = 400;
 /// How long the last record may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PROCESSES: usize = 2;
@@ -34,7 +38,7 @@ const PROCESSES: usize = 2;
 /// The case.
 #[derive(Default)]
 pub(super) struct RealClients {
-    /// The applications take turns between them. All rounds and brokers share them, so that the JVM stays warm.
+    /// The applications take turns between them. All rounds share them, so that the JVM stays warm.
     processes: RefCell<Option<[Applications; PROCESSES]>>,
 }
 
@@ -59,12 +63,13 @@ impl Case for RealClients {
             floor: false,
             headline: true,
             rounds: ENOUGH_ROUNDS,
-            seconds: 18.0,
-            preparing_seconds: 180.0,
-            warming_seconds: 80.0,
+            seconds: 35.0,
+            preparing_seconds: 240.0,
+            warming_seconds: 120.0,
             client: Some(Client::JavaAndLibrdkafka),
             cluster: true,
             tls: true,
+            alone: true,
             ..Spec::new(ROW, "production-like", about, metrics)
         }
     }
@@ -142,11 +147,16 @@ fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [App
             latencies.record(arrived - due(key));
         }
     }
-    Ok(Sample::default()
-        .with(CPU, cores)
+    let per_second = in_window / (window.end - window.start).as_secs_f64();
+    let sample = Sample::default()
+        .with(RECORDS_PER_SECOND, per_second)
         .with(IDLE, idle * 100.0)
+        .with(&memory().name, context.resident_bytes_of_all()? / 1e6);
+    if per_second < SUSTAINED_SHARE * PER_SECOND {
+        return Ok(sample);
+    }
+    Ok(sample
+        .with(CPU, cores)
         .with(P50_MS, latencies.micros_at(50.0) / 1e3)
-        .with(P99_MS, latencies.micros_at(99.0) / 1e3)
-        .with(RECORDS_PER_SECOND, in_window / (window.end - window.start).as_secs_f64())
-        .with(&memory().name, context.resident_bytes_of_all()? / 1e6))
+        .with(P99_MS, latencies.micros_at(99.0) / 1e3))
 }

@@ -62,7 +62,7 @@ impl Topics {
         (application, &topics[index / PARTITIONS_PER_TOPIC], index % PARTITIONS_PER_TOPIC)
     }
 
-    /// Creates the topics unless they exist, with a replicated record in each partition.
+    /// Creates the topics unless they exist, with a record in each partition.
     fn create(&self, context: &Context<'_>) -> Result<()> {
         let cluster = context.cluster()?;
         if cluster.controller().admin()?.isr_size(&self.0[0][0])? > 0 {
@@ -77,8 +77,10 @@ impl Topics {
         for (node, [leader, ..]) in Cluster::SPREAD.into_iter().enumerate() {
             let mut leader = Admin::connect(cluster.address(leader))?;
             for topic in self.all() {
-                leader.produce(&requests::produce(topic, led_by(node), &batch.bytes, ACKS_ALL))?;
+                leader.produce(&requests::produce(topic, led_by(node), &batch.bytes, 1))?;
             }
+            // Waits for the followers.
+            leader.produce(&requests::produce(&self.0[0][0], led_by(node), &batch.bytes, ACKS_ALL))?;
         }
         Ok(())
     }
