@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use crate::coordination::share_state::LEASE;
 
-/// How often a window is verified that is asked for records all the time, and has none.
-pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long after its lease a window is due for verification, if it is asked for records all the time, and has none.
+/// Sessions visit their idle partitions as often, so it is verified within twice this time.
+pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long after the start of a verification fetches wait for it, before they turn to their other partitions.
 const WAIT_MIN: Duration = Duration::from_millis(250);
