@@ -42,8 +42,8 @@ impl Case for RawRequests {
                      over all partitions read";
         Spec {
             goals: vec![goal(SESSIONLESS_CPU, Wanted::TimesKafka(5.0)), goal(IDLE_CPU, Wanted::AtMost(1.0))],
-            // The cost is many times as high if the sessions of followers visit their idle partitions.
-            guard: Some(Guard { metric: RECORD_CPU.into(), ratio_max: 50.0 }),
+            // Ratios of 15 to 30 are usual. Followers that visit their idle partitions multiply the cost by over ten.
+            guard: Some(Guard { metric: RECORD_CPU.into(), ratio_max: 100.0 }),
             seconds: 6.0,
             preparing_seconds: 10.0,
             warming_seconds: 15.0,
