@@ -40,7 +40,7 @@ const STORAGE_ERROR_FROM: i16 = 6;
 /// How long a follower's fetch waits for records once the high watermark has moved. A response for the high watermark
 /// alone would double the requests of followers under steady traffic. Kafka lets it wait for all of
 /// `replica.fetch.wait.max.ms`.
-const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(100);
+const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(25);
 /// How long the response to a fetch that has no room to wait is delayed at most: the default `fetch.max.wait.ms`.
 const NO_ROOM_DELAY: Duration = Duration::from_millis(500);
 
