@@ -11,7 +11,7 @@ use dohle_client::{Admin, ClientError, ClientKind, Cluster, Properties, Property
 use dohle_protocol::messages::DescribeClientsRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::Secret;
 use crate::http::Notice;
@@ -24,22 +24,6 @@ const NOTICES_MAX: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// For how long pages rely on the last answers of the nodes.
 const LIVENESS_AGE_MAX: Duration = Duration::from_secs(1);
-/// A page waits for so many steps until the first broker answers. A pause of the console's own thread costs only one.
-const SILENT_STEPS_MAX: u32 = 16;
-const SILENT_STEP: Duration = Duration::from_millis(100);
-
-/// The latest round of questions to the nodes.
-enum Round {
-    NotBegun,
-    Unanswered,
-    /// Pages wait for its end, because a broker has answered, or the last round has found the cluster alive but slow.
-    Awaited,
-    Ended {
-        at: Instant,
-        was_slow: bool,
-        result: Result<Arc<Liveness>, ClientError>,
-    },
-}
 
 /// Somebody who has logged in, or everybody if the console has no login. Viewers share no connection and no state.
 pub(crate) struct Viewer {
@@ -47,7 +31,7 @@ pub(crate) struct Viewer {
     properties: Properties,
     admin: Admin,
     is_dohle: OnceLock<bool>,
-    round: watch::Sender<Round>,
+    liveness: tokio::sync::Mutex<Option<(Instant, Arc<Liveness>)>>,
     last_request: Mutex<Instant>,
     notices: Mutex<VecDeque<(String, Notice)>>,
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
@@ -62,7 +46,7 @@ impl Viewer {
             admin: Admin::new(Cluster::new(&properties, CLIENT_ID, report)?),
             properties,
             is_dohle: OnceLock::new(),
-            round: watch::Sender::new(Round::NotBegun),
+            liveness: tokio::sync::Mutex::default(),
             last_request: Mutex::new(Instant::now()),
             notices: Mutex::default(),
             states: Mutex::default(),
@@ -83,47 +67,15 @@ impl Viewer {
     /// Which nodes answer. Requests that arrive together share one round of questions.
     ///
     /// # Errors
-    /// If no broker does in time for a page. The round goes on, so that a later page reaches a slow cluster.
+    /// If no broker does.
     pub(crate) async fn liveness(&self) -> Result<Arc<Liveness>, ClientError> {
-        let mut round = self.round.subscribe();
-        let next = match &*round.borrow() {
-            Round::Ended { at, result, .. } if at.elapsed() < LIVENESS_AGE_MAX => return result.clone(),
-            Round::Ended { was_slow: true, .. } => Some(Round::Awaited),
-            Round::Ended { .. } | Round::NotBegun => Some(Round::Unanswered),
-            Round::Unanswered | Round::Awaited => None,
-        };
-        if let Some(next) = next {
-            self.begin_round(next);
+        let mut latest = self.liveness.lock().await;
+        if let Some((_, liveness)) = latest.as_ref().filter(|(at, _)| at.elapsed() < LIVENESS_AGE_MAX) {
+            return Ok(Arc::clone(liveness));
         }
-        let mut steps = 0;
-        while steps < SILENT_STEPS_MAX {
-            let _ = timeout(SILENT_STEP, round.changed()).await;
-            match &*round.borrow() {
-                Round::Ended { result, .. } => return result.clone(),
-                Round::Awaited => {}
-                Round::NotBegun | Round::Unanswered => steps += 1,
-            }
-        }
-        Err(ClientError::TimedOut(format!("no broker has answered within {:?}", SILENT_STEP * SILENT_STEPS_MAX)))
-    }
-
-    fn begin_round(&self, next: Round) {
-        let (admin, round) = (self.admin.clone(), self.round.clone());
-        round.send_replace(next);
-        tokio::task::spawn_local(async move {
-            let (begun, mut was_slow) = (Instant::now(), false);
-            let on_answer = || {
-                was_slow = begun.elapsed() > PATIENCE;
-                round.send_replace(Round::Awaited);
-            };
-            let liveness = admin.describe_liveness_reporting(Some(PATIENCE), on_answer).await;
-            round.send_replace(Round::Ended { at: Instant::now(), was_slow, result: liveness.map(Arc::new) });
-        });
-    }
-
-    /// Whether no broker has answered in the latest round.
-    pub(crate) fn is_unanswered(&self) -> bool {
-        matches!(*self.round.borrow(), Round::Unanswered | Round::Ended { result: Err(_), .. })
+        let liveness = Arc::new(self.admin.describe_liveness(Some(PATIENCE)).await?);
+        *latest = Some((Instant::now(), Arc::clone(&liveness)));
+        Ok(liveness)
     }
 
     /// A client with connections of its own and the viewer's login, for a search, a tail or a producer.
