@@ -45,8 +45,8 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value }} s behind in {{ $labels.topic }}"
       - alert: LagUnknown
-        # In these partitions, ConsumersBehind cannot fire.
-        expr: dohle_group_lag_unknown_partitions > 0
+        # In these partitions, ConsumersBehind cannot fire. A member that has received no record has nothing to commit.
+        expr: dohle_group_lag_unknown_partitions{cause!="no-commit-idle"} > 0
         for: 15m
         annotations:
           summary: "The lag of {{ $labels.group }} is not known in {{ $value }} partitions of {{ $labels.topic }}: {{ $labels.cause }}"
@@ -60,7 +60,7 @@ groups:
         expr: dohle_group_deleted_unread_records > 0
         for: 1m
         annotations:
-          summary: "{{ $value }} records of {{ $labels.topic }} were deleted before {{ $labels.group }} has reached them"
+          summary: "Up to {{ $value }} records of {{ $labels.topic }} were deleted before {{ $labels.group }} has reached them"
       - alert: RecordBlocksQueue
         # The offset is the same for a minute. Under load, a window is often full for a moment.
         expr: dohle_sharegroup_blocking_offset == dohle_sharegroup_blocking_offset offset 1m
