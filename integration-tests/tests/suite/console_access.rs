@@ -10,8 +10,9 @@ use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::certificates::Certificates;
 use dohle_integration_tests::nodes::{Nodes, Purpose, Quorum, combined, single};
 use dohle_integration_tests::process::Running;
-use dohle_integration_tests::waiting::PATIENCE;
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::{Completion, Trial};
+use rustix::process::Signal;
 
 use crate::stage::trial_with_brokers;
 
@@ -29,6 +30,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("viewers_have_their_own_rights", viewers_have_their_own_rights),
         trial("command_config_lends_its_account_or_asks_for_one", command_config_lends_its_account_or_asks_for_one),
         trial("node_starts_without_a_port_but_not_unprotected", node_starts_without_a_port_but_not_unprotected),
+        trial("page_does_not_wait_for_a_hung_cluster", page_does_not_wait_for_a_hung_cluster),
     ]
 }
 
@@ -165,6 +167,22 @@ fn command_config_lends_its_account_or_asks_for_one() -> Result<()> {
     ensure!(visitor.send("GET /topics", &[])?.0 == 303);
     ensure!(visitor.log_in("SCRAM-SHA-512", "bob", "new")? == 303);
     Ok(())
+}
+
+fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
+    let nodes = single()?.start()?;
+    let console = dohle(&["console", "-b", &nodes.bootstrap(), "--listen", "127.0.0.1:0"])?;
+    let mut visitor = Visitor::of(&console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?)?;
+    let mut await_page = |status: u16, text: &str| {
+        let is_expected = |page: &(u16, String)| page.0 == status && page.1.contains(text);
+        wait_for(text, PATIENCE, || visitor.send("GET /topics", &[]).ok().filter(is_expected))
+    };
+    await_page(200, "Topics")?;
+    nodes[1].signal(Signal::STOP)?;
+    let shown = await_page(503, "No broker has answered within");
+    nodes[1].signal(Signal::CONT)?;
+    ensure!(shown?.1.contains(&format!("Check that a broker runs at {}", nodes.bootstrap())));
+    await_page(200, "Topics").map(drop)
 }
 
 fn node_starts_without_a_port_but_not_unprotected() -> Result<()> {

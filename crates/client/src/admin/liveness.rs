@@ -121,6 +121,15 @@ impl Admin {
     /// # Errors
     /// If no broker answers.
     pub async fn describe_liveness(&self, patience: Option<Duration>) -> Result<Liveness, ClientError> {
+        self.describe_liveness_reporting(patience, || {}).await
+    }
+
+    /// Like [`describe_liveness`](Self::describe_liveness), and calls `on_answer` when the first broker has answered.
+    pub async fn describe_liveness_reporting(
+        &self,
+        patience: Option<Duration>,
+        on_answer: impl FnOnce(),
+    ) -> Result<Liveness, ClientError> {
         let cluster = &self.cluster.without_retries();
         let (mut described, time) = match patience {
             None => (describe(cluster, Route::Any, cluster.api_timeout()).await?.0, cluster.api_timeout()),
@@ -129,6 +138,7 @@ impl Admin {
                 (described, (taken * ROUND_TRIPS).clamp(patience, patience * PATIENCE_FACTOR_MAX))
             }
         };
+        on_answer();
         described.nodes.sort_by_key(|node| node.id);
         let asked = described.nodes.into_iter().map(|node| async move {
             if node.is_fenced {

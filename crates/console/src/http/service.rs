@@ -179,6 +179,9 @@ fn run(page: &PageFunction, request: Request) -> LocalBoxFuture<'static, PageRes
 
 /// A call that has timed out does not say why. If no broker can be reached, a new connection does.
 async fn with_cause(error: PageError, viewer: &Viewer) -> PageError {
+    if viewer.is_unanswered() {
+        return error;
+    }
     match viewer.admin().cluster().operation_within("apiVersions", PROBE_TIME_MAX).open(dohle_client::Route::Any).await
     {
         Ok(_) => error,

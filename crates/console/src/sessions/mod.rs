@@ -2,6 +2,7 @@
 
 mod admission;
 mod attempts;
+mod liveness;
 mod secret;
 mod store;
 mod viewer;

@@ -14,16 +14,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Secret;
+use super::liveness::LivenessCache;
 use crate::http::Notice;
 
 /// The `client.id` of all connections, unless the operator's properties have one.
 pub(super) const CLIENT_ID: &str = "dohle-console";
 /// Older notices are forgotten.
 const NOTICES_MAX: usize = 16;
-/// How long a node may take before pages do without it.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// For how long pages rely on the last answers of the nodes.
-const LIVENESS_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Somebody who has logged in, or everybody if the console has no login. Viewers share no connection and no state.
 pub(crate) struct Viewer {
@@ -31,7 +28,7 @@ pub(crate) struct Viewer {
     properties: Properties,
     admin: Admin,
     is_dohle: OnceLock<bool>,
-    liveness: tokio::sync::Mutex<Option<(Instant, Arc<Liveness>)>>,
+    liveness: LivenessCache,
     last_request: Mutex<Instant>,
     notices: Mutex<VecDeque<(String, Notice)>>,
     states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
@@ -46,7 +43,7 @@ impl Viewer {
             admin: Admin::new(Cluster::new(&properties, CLIENT_ID, report)?),
             properties,
             is_dohle: OnceLock::new(),
-            liveness: tokio::sync::Mutex::default(),
+            liveness: LivenessCache::default(),
             last_request: Mutex::new(Instant::now()),
             notices: Mutex::default(),
             states: Mutex::default(),
@@ -67,15 +64,14 @@ impl Viewer {
     /// Which nodes answer. Requests that arrive together share one round of questions.
     ///
     /// # Errors
-    /// If no broker does.
+    /// If no broker does in time for a page.
     pub(crate) async fn liveness(&self) -> Result<Arc<Liveness>, ClientError> {
-        let mut latest = self.liveness.lock().await;
-        if let Some((_, liveness)) = latest.as_ref().filter(|(at, _)| at.elapsed() < LIVENESS_AGE_MAX) {
-            return Ok(Arc::clone(liveness));
-        }
-        let liveness = Arc::new(self.admin.describe_liveness(Some(PATIENCE)).await?);
-        *latest = Some((Instant::now(), Arc::clone(&liveness)));
-        Ok(liveness)
+        self.liveness.get(&self.admin).await
+    }
+
+    /// Whether the brokers were silent in the latest round, so that a new connection would only wait again.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.liveness.is_unanswered()
     }
 
     /// A client with connections of its own and the viewer's login, for a search, a tail or a producer.
