@@ -291,6 +291,17 @@ impl LogReader {
         Ok(LocatedRange { slice, segments, at })
     }
 
+    /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it does not wait for the disk. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn load(&self, slice: &LogSlice, offset: Offset) -> Result<(), ReadError> {
+        if slice.size_bytes == 0 {
+            return Ok(());
+        }
+        slice.file.load(slice.position, slice.size_bytes).map_err(|error| self.slice_error(offset, error))
+    }
+
     /// Returns the error of reading a [`LogSlice`] that starts at `offset`.
     #[must_use]
     pub fn slice_error(&self, offset: Offset, error: io::Error) -> ReadError {

@@ -18,9 +18,7 @@ use super::partition::{Acquirable, Availability, Claim, SharePartition, error_co
 use super::session::SessionFetch;
 use super::waiters::Waiter;
 use crate::accounting::metering::Meter;
-
-/// How long a disk that finishes no read may delay the request's partitions on other disks.
-const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
+use crate::fetching::cold_read::ColdRead;
 
 /// The limits of a whole request.
 #[derive(Clone, Copy, Debug)]
@@ -374,25 +372,17 @@ impl ShareFetch {
         // Other partitions must not count on this request in the meantime.
         self.leave();
         let log = Arc::clone(self.targets[index].share.log());
-        let directory = Arc::clone(log.directory());
-        let is_elsewhere = |target: &Target| !Arc::ptr_eq(target.share.log().directory(), &directory);
-        let may_be_idle_elsewhere = self.targets.len() < self.partition_count && log.has_other_directories();
-        let patience = (may_be_idle_elsewhere || self.targets.iter().any(is_elsewhere)).then_some(OTHER_DISK_WAIT_MAX);
+        let (logs, has_idle) =
+            (self.targets.iter().map(|it| it.share.log()), self.targets.len() < self.partition_count);
+        let cold_read = ColdRead::new(log.directory(), Fetcher::Consumer, logs, has_idle);
         let read = move || {
             let _reading = log.directory().reading();
             let (slice, listed) = log.reader().list_batches(&query, Waiting::ForDisk)?;
-            if slice.size_bytes > 0 {
-                let loaded = slice.file.load(slice.position, slice.size_bytes);
-                loaded.map_err(|error| log.reader().slice_error(query.offset, error))?;
-            }
+            log.reader().load(&slice, query.offset)?;
             Ok((slice, listed))
         };
-        let listed = directory.read_for(Fetcher::Consumer, patience, read).await;
-        if listed.is_none() {
-            self.targets[index].is_skipped = true;
-            // The next request asks that disk again.
-            self.limits.deadline = self.limits.deadline.min(Instant::now() + OTHER_DISK_WAIT_MAX);
-        }
+        let listed = cold_read.run(&mut self.limits.deadline, read).await;
+        self.targets[index].is_skipped |= listed.is_none();
         listed
     }
 }

@@ -1,16 +1,12 @@
 //! Loads the records of a fetch that are not in memory, on the threads of their log directories.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use dohle_model::Offset;
 use dohle_replication::{Fetcher, HostedDirectory, Partition};
-use tokio::time::Instant;
 
 use super::{FetchOperation, ReadResult};
-
-/// How long a disk that finishes no read may delay the request's partitions on other disks.
-const OTHER_DISK_WAIT_MAX: Duration = Duration::from_millis(250);
+use crate::fetching::cold_read::ColdRead;
 
 impl FetchOperation {
     /// Whether a disk must be read before a response can be sent without waiting.
@@ -24,21 +20,14 @@ impl FetchOperation {
         let fetcher = if self.limits.follower.is_some() { Fetcher::Follower } else { Fetcher::Consumer };
         let mut read = Vec::new();
         while let Some(directory) = self.next_disk(&read) {
-            // Idle partitions may be on other disks, too.
-            let is_elsewhere = |partition: &Arc<Partition>| {
-                !Arc::ptr_eq(partition.directory(), &directory)
-                    || (self.context.has_idle() && partition.has_other_directories())
-            };
-            let patience = self.partitions.iter().flatten().any(is_elsewhere).then_some(OTHER_DISK_WAIT_MAX);
-            // The thread may never return its copy.
+            let cold_read =
+                ColdRead::new(&directory, fetcher, self.partitions.iter().flatten(), self.context.has_idle());
             let (copy, at) = (self.clone(), Arc::clone(&directory));
-            if let Some(loaded) = directory.read_for(fetcher, patience, move || copy.wait_for_disk(&at)).await {
+            if let Some(loaded) = cold_read.run(&mut self.limits.deadline, move || copy.wait_for_disk(&at)).await {
                 *self = loaded;
                 read.push(directory);
             } else {
                 self.skipped_directories.push(directory);
-                // The next request asks that disk again.
-                self.limits.deadline = self.limits.deadline.min(Instant::now() + OTHER_DISK_WAIT_MAX);
                 // Others get the room that its partitions have taken.
                 self.read(None);
                 read.clear();
@@ -68,9 +57,8 @@ impl FetchOperation {
             if !slice.is_recent && slice.file.is_in_memory(slice.position, slice.size_bytes) {
                 continue;
             }
-            if let Err(error) = slice.file.load(slice.position, slice.size_bytes) {
-                let target = &self.context.targets[index];
-                let error = partition.reader().slice_error(Offset(target.position.offset), error);
+            let target = &self.context.targets[index];
+            if let Err(error) = partition.reader().load(slice, Offset(target.position.offset)) {
                 let error = partition.read_error(error).error_code();
                 self.results[index] = ReadResult::failed(target.partition, error, true);
                 self.is_urgent = true;
