@@ -139,6 +139,17 @@ impl LogReader {
         Offset(self.log_start_offset.load(Ordering::Acquire))
     }
 
+    /// Returns the first offset that can be read from this replica's own segments. It equals the log start offset as
+    /// long as no records are stored elsewhere.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.local_start_in(&self.segments.load())
+    }
+
+    fn local_start_in(&self, segments: &[Arc<Segment>]) -> Offset {
+        self.log_start_offset().max(segments[0].base_offset())
+    }
+
     /// Returns the base offset of the first segment. It is below the log start offset if `DeleteRecords` has moved that
     /// into the segment.
     #[must_use]
@@ -270,12 +281,13 @@ impl LogReader {
     }
 
     fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
-        let offset = wanted.offset;
+        let (offset, end) = (wanted.offset, self.log_end_offset());
+        let segments = self.segments.load();
+        // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
+        let start = self.local_start_in(&segments);
         if offset < start || offset > end {
             return Err(ReadError::OutOfRange { requested: offset, log_start_offset: start, log_end_offset: end });
         }
-        let segments = self.segments.load();
         if offset < wanted.upper_bound {
             let first = segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1);
             for at in first..segments.len() {
@@ -373,5 +385,30 @@ impl LogReader {
             }
             self.try_offset_for_timestamp(largest, self.first_base_offset(), upper_bound)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_seams::Disk;
+    use dohle_seams::simulated::SimulatedDisk;
+
+    use super::*;
+    use crate::folder::Folder;
+    use crate::open_files::OpenFiles;
+
+    #[test]
+    fn offset_before_the_first_segment_is_no_gap() {
+        let disk: Arc<dyn Disk> = SimulatedDisk::new(1);
+        let folder = Arc::new(Folder { open_files: OpenFiles::of(&*disk), disk: Arc::clone(&disk), path: "/p".into() });
+        disk.create_directories(&folder.path).unwrap();
+        let segments = vec![Arc::new(Segment::create(&folder, Offset(40), 1024, None, 0).unwrap())];
+        let reader =
+            LogReader::new(segments, LeaderEpochs::empty(disk, &folder.path), Offset(7), Offset(40), Offset(0));
+
+        assert_eq!((reader.log_start_offset(), reader.local_log_start_offset()), (Offset(7), Offset(40)));
+        let read = |offset| reader.read(Offset(offset), 100, Offset(40), true, Waiting::ForDisk);
+        assert!(matches!(read(39), Err(ReadError::OutOfRange { .. })));
+        assert_eq!(read(40).unwrap().size_bytes, 0);
     }
 }

@@ -195,7 +195,8 @@ fn lookup(
     let failed = |error| partition.read_error(error).error_code();
     let found = match asked.timestamp {
         EARLIEST | EARLIEST_LOCAL => {
-            let start = reader.log_start_offset();
+            let start =
+                if asked.timestamp == EARLIEST { reader.log_start_offset() } else { reader.local_log_start_offset() };
             return Ok(TimestampAndOffset {
                 offset: Some(start),
                 timestamp: -1,

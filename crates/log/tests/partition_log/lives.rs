@@ -371,6 +371,7 @@ impl Life {
         let end = self.end();
         assert_eq!(self.history.len(), end);
         assert_eq!(reader.log_start_offset(), Offset(self.start as i64));
+        assert_eq!(reader.local_log_start_offset(), reader.log_start_offset());
         let producers = self.log.producers();
         let known = self.producers.entry(end).or_insert_with(|| producers.clone());
         assert_eq!(producers, *known, "the state of the producers at {end} has changed");
