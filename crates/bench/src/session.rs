@@ -217,8 +217,8 @@ impl Slot {
 
     /// The end of the server's output, if it is running.
     pub(crate) fn last_words(&self) -> String {
-        let running = self.cluster.as_ref().map(Cluster::controller).or(self.running.as_ref());
-        running.map_or_else(String::new, Running::last_words)
+        let of_cluster = self.cluster.as_ref().map(Cluster::last_words);
+        of_cluster.or_else(|| self.running.as_ref().map(Running::last_words)).unwrap_or_default()
     }
 }
 

@@ -106,6 +106,11 @@ impl Cluster {
         once(&self.controller).chain(self.brokers.borrow().values()).map(Running::cpu).collect()
     }
 
+    /// The end of the output of each running node. Any of them may be the active controller.
+    pub(crate) fn last_words(&self) -> String {
+        Vec::from_iter(once(&self.controller).chain(self.brokers.borrow().values()).map(Running::last_words)).join("\n")
+    }
+
     /// The resident memory of all running nodes.
     ///
     /// # Errors
