@@ -303,7 +303,7 @@ impl LogReader {
         Ok(LocatedRange { slice, segments, at })
     }
 
-    /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it does not wait for the disk. Blocks.
+    /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it needs no disk. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
