@@ -588,6 +588,17 @@ impl Cluster {
         }
     }
 
+    /// Lets [`Route::Any`] lead to the bootstrap address that first accepts a connection. There must be an address.
+    pub(crate) async fn prefer_quickest_bootstrap_address(&self) -> Result<(), ClientError> {
+        let attempts =
+            self.shared.bootstrap.clone().into_iter().map(|address| {
+                Box::pin(async move { self.open_address(&address.0, address.1).await.map(|_| address) })
+            });
+        let (address, _) = futures_util::future::select_ok(attempts).await?;
+        self.state().preferred = Some(address);
+        Ok(())
+    }
+
     async fn open_any(&self) -> Result<Connection, ClientError> {
         let (addresses, node_ids): (Vec<(String, u16)>, BTreeMap<_, _>) = {
             let state = self.state();

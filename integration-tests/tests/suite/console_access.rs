@@ -175,13 +175,13 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
     let mut visitor = Visitor::of(&console.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?)?;
     let mut await_page = |status: u16, text: &str| {
         let is_expected = |page: &(u16, String)| page.0 == status && page.1.contains(text);
-        wait_for(text, PATIENCE, || visitor.send("GET /topics", &[]).ok().filter(is_expected))
+        wait_for(text, PATIENCE, || visitor.send("GET /topics", &[]).ok().filter(is_expected)).map(|page| page.1)
     };
     await_page(200, "Topics")?;
     nodes[1].signal(Signal::STOP)?;
-    let shown = await_page(503, "No broker has answered within");
+    let page = await_page(503, "No broker has answered within 1.7s. Check that a broker runs at");
     nodes[1].signal(Signal::CONT)?;
-    ensure!(shown?.1.contains(&format!("Check that a broker runs at {}", nodes.bootstrap())));
+    ensure!(!page?.contains("cannot reach a broker"), "the page has waited for a new connection as well");
     await_page(200, "Topics").map(drop)
 }
 

@@ -25,6 +25,8 @@ use crate::world::{Absences, Cluster, address_of};
 /// The group stands at the second of three records in partition 0, and at the final marker in partition 1.
 const TOPIC: &str = "quiet";
 const GROUP: &str = "observed";
+/// The time at which simulated clocks begin.
+const FIRST_DAY_MS: i64 = 1_767_225_600_000;
 const RECORD_INTERVAL: Duration = Duration::from_millis(200);
 const QUESTION_INTERVAL: Duration = Duration::from_millis(700);
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -43,15 +45,17 @@ pub(crate) struct Observer {
     appended: Range<Instant>,
 }
 
-/// Writes the records. Returns when the second one was appended.
-async fn write(finder: &Finder) -> Range<Instant> {
-    let settings = [("message.timestamp.type", "LogAppendTime")];
+/// Writes the records. Returns when the second one was appended. `now_ms` is the right time.
+async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Instant> {
+    let (settings, called) = ([("message.timestamp.type", timestamp_type)], Instant::now());
     finder.any().await.unwrap().create_replicated_topic(TOPIC, 2, REPLICAS as i16, &settings).await.unwrap();
     let (values, mut times) = (["value".to_owned()], Vec::new());
     while times.len() < 3 {
         let mut leader = finder.reach(Role::Leader(TOPIC, 0)).await;
         let begun = Instant::now();
-        if let Ok(offset) = leader.produce(TOPIC, 0, &values).await.unwrap() {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.record(now_ms + i64::try_from((begun - called).as_millis()).unwrap(), None, None, &[]);
+        if let Ok(offset) = leader.produce_batch(TOPIC, 0, batch.build()).await.unwrap() {
             assert_eq!(usize::try_from(offset), Ok(times.len()));
             times.push(begun..Instant::now());
             sleep(RECORD_INTERVAL).await;
@@ -80,8 +84,10 @@ impl Observer {
         let (network, absences) = (cluster.network_of_clients(), Arc::clone(&cluster.absences));
         let finder = Finder::new(scenario.randomness ^ 0x0b5e, scenario.nodes, &cluster.network);
         let controllers = scenario.controllers;
+        let timestamp_type = if scenario.randomness.is_multiple_of(3) { "LogAppendTime" } else { "CreateTime" };
+        let now_ms = FIRST_DAY_MS + i64::try_from(cluster.time().as_millis()).unwrap();
         let observer = cluster.run(async move {
-            let appended = write(&finder).await;
+            let appended = write(&finder, timestamp_type, now_ms).await;
             let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
             let offsets = [0, 1].map(|partition| ((TOPIC.to_owned(), partition), 1));
             let commits = BTreeMap::from([(GROUP.to_owned(), offsets.into())]);
@@ -166,6 +172,22 @@ impl Observer {
         let total = group.total();
         assert_eq!(total.unknown_partition_count, total.unanswered_partition_count(), "a false cause in {group:?}");
     }
+}
+
+#[test]
+fn hung_bootstrap_address_does_not_hide_the_others() {
+    let mut cluster = Cluster::new(1, 3);
+    cluster.start(&[1, 2, 3]);
+    cluster.pause(1);
+    let (mut properties, network) = (Properties::default(), cluster.network_of_clients());
+    properties.set("bootstrap.servers", &[1, 2, 3].map(|node| format!("{}:9092", address_of(node))).join(","));
+    let first_answer = cluster.run(async move {
+        let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
+        let (asked, mut taken) = (Instant::now(), Duration::MAX);
+        admin.describe_liveness_reporting(Some(PATIENCE), || taken = asked.elapsed()).await.unwrap();
+        taken
+    });
+    assert!(first_answer < PATIENCE, "{first_answer:?}");
 }
 
 #[test]

@@ -181,7 +181,7 @@ impl Admin {
 async fn describe_at_any(cluster: &Cluster, patience: Duration) -> Result<(ClusterDescription, Duration), ClientError> {
     let known = cluster.known_node_ids();
     if known.len() < 2 {
-        return describe(cluster, Route::Any, cluster.api_timeout()).await;
+        return describe_at_bootstrap(cluster, patience).await;
     }
     let routes = known.into_iter().map(Route::Node).chain([Route::Any]);
     let attempts = routes.map(|route| async move {
@@ -193,6 +193,24 @@ async fn describe_at_any(cluster: &Cluster, patience: Duration) -> Result<(Clust
         Ok(described)
     });
     select_ok(attempts.map(Box::pin)).await.map(|(described, _)| described)
+}
+
+/// Asks the first bootstrap address. If that one is late, the first that accepts a connection is asked, too.
+async fn describe_at_bootstrap(
+    cluster: &Cluster,
+    patience: Duration,
+) -> Result<(ClusterDescription, Duration), ClientError> {
+    let ask = || Box::pin(describe(cluster, Route::Any, cluster.api_timeout()));
+    let elsewhere = async {
+        sleep(patience / 4).await;
+        cluster.prefer_quickest_bootstrap_address().await?;
+        ask().await
+    };
+    tokio::select! {
+        biased;
+        described = ask() => described,
+        Ok(described) = elsewhere, if cluster.bootstrap_addresses().len() > 1 => Ok(described),
+    }
 }
 
 /// The registered brokers, and the time that the answer has taken. Before Kafka 4.0, the fenced ones are missing.

@@ -52,13 +52,16 @@ impl LivenessCache {
     async fn ask(&self, admin: &Admin) -> LivenessResult {
         let (answered, answer) = oneshot::channel::<()>();
         let (client, is_slow, begun) = (admin.clone(), Arc::clone(&self.is_slow), Instant::now());
-        let was_slow = is_slow.swap(false, Ordering::Relaxed);
-        let on_answer = move || {
-            is_slow.store(begun.elapsed() > PATIENCE, Ordering::Relaxed);
-            drop(answered);
-        };
+        let was_slow = is_slow.load(Ordering::Relaxed);
         // The round outlasts a page that gives up, to find out whether the cluster is only slow.
-        let round = spawn_local(async move { client.describe_liveness_reporting(Some(PATIENCE), on_answer).await });
+        let round = spawn_local(async move {
+            let on_answer = || {
+                is_slow.store(begun.elapsed() > PATIENCE, Ordering::Relaxed);
+                drop(answered);
+            };
+            let liveness = client.describe_liveness_reporting(Some(PATIENCE), on_answer).await;
+            liveness.inspect_err(|_| is_slow.store(false, Ordering::Relaxed))
+        });
         let is_unanswered = tokio::select! {
             biased;
             _ = answer => false,
