@@ -132,6 +132,7 @@ fn topic(partitions: &[PartitionProgress], include_partitions: bool) -> GroupLag
         uncommitted_partition_count: count(sum.uncommitted),
         beyond_end_partition_count: count(sum.beyond_end),
         deleted_unread: sum.deleted_unread,
+        lacks_an_age: sum.undated > 0,
         partitions: if include_partitions { partitions.iter().map(partition).collect() } else { Vec::new() },
     }
 }

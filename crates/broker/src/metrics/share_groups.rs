@@ -101,6 +101,7 @@ pub(crate) async fn health(
         let health = groups.entry(group.group_id.clone()).or_default();
         health.backlog = if sum.unknown() == 0 { sum.records.unwrap_or(0) } else { sum.records.unwrap_or(-1) };
         health.oldest_age_ms = sum.age.map_or(-1, milliseconds_field);
+        health.lacks_an_age = sum.undated > 0;
         health.unknown_partition_count = i32::try_from(sum.unknown()).unwrap_or(i32::MAX);
     }
     for (group_id, problem) in dead_letter_problems(state, &summaries) {

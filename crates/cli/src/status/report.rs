@@ -182,7 +182,7 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             (0, false) => ("0".to_owned(), "-".to_owned()),
             (backlog, is_partial) => {
                 let oldest = (group.oldest_age_ms > 0).then(|| format!("{} s", group.oldest_age_ms / 1000));
-                (amount((backlog > 0).then_some(backlog), is_partial), amount(oldest, is_partial))
+                (amount((backlog > 0).then_some(backlog), is_partial), amount(oldest, is_partial || group.lacks_an_age))
             }
         };
         rows.push(vec![

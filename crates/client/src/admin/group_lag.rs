@@ -316,7 +316,7 @@ fn topic_lag(topic: GroupLagTopic) -> (String, TopicLag) {
     let sum = Lag {
         records: known(topic.lag),
         age: time_in(topic.age_ms),
-        lacks_an_age: topic.lag > 0 && topic.age_ms < 0,
+        lacks_an_age: topic.lacks_an_age || (topic.lag > 0 && topic.age_ms < 0),
         unknown_partition_count: count(topic.unknown_partition_count),
         uncommitted_partition_count: count(topic.uncommitted_partition_count),
         beyond_end_partition_count: count(topic.beyond_end_partition_count),

@@ -338,6 +338,7 @@ fn add_part(sum: &mut ShareGroupHealth, part: ShareGroupHealth) {
     sum.backlog = sum.backlog.max(part.backlog);
     sum.oldest_age_ms = sum.oldest_age_ms.max(part.oldest_age_ms);
     sum.unknown_partition_count += part.unknown_partition_count;
+    sum.lacks_an_age |= part.lacks_an_age;
     sum.in_flight += part.in_flight;
     sum.redeliveries += part.redeliveries;
     sum.dead_letters += part.dead_letters;

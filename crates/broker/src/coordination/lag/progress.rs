@@ -128,7 +128,7 @@ impl PartitionProgress {
 pub(crate) struct LagSum {
     /// `None` if the lag is known in no partition.
     pub(crate) records: Option<i64>,
-    /// The greatest age of the lags that are known. `None` if one of them has none.
+    /// The greatest age that is known. With `undated` partitions, it is a lower bound, and never zero.
     pub(crate) age: Option<Duration>,
     /// The partitions for which a coordinator or a leader has not answered.
     pub(crate) unanswered: usize,
@@ -158,7 +158,7 @@ impl LagSum {
                 }
             }
         }
-        Self { age: sum.age.filter(|_| sum.undated == 0), ..sum }
+        Self { age: sum.age.filter(|age| sum.undated == 0 || !age.is_zero()), ..sum }
     }
 
     /// The number of partitions that `records` lacks.
@@ -250,6 +250,27 @@ mod tests {
     fn a_lag_is_unknown_beyond_the_end_and_without_a_commit_unless_there_is_nothing_to_read() {
         assert_eq!(records(Position::At { offset: 101, finished: 0 }, 0, Some(101)), None);
         assert_eq!([99, 100].map(|next| records(Position::Uncommitted, 0, Some(next))), [None, Some(0)]);
+    }
+
+    #[test]
+    fn an_undated_partition_hides_no_known_age_and_does_not_count_as_current() {
+        let progress = |(records, seconds): (i64, Option<u64>)| PartitionProgress {
+            topic: TopicName::from("orders"),
+            topic_id: TopicId(dohle_model::Uuid::ZERO),
+            partition: 0,
+            position: Position::At { offset: 9 - records, finished: 0 },
+            leader_epoch: None,
+            search: Search::at(0),
+            lag: Some(PartitionLag {
+                log_start_offset: 0,
+                last_stable_offset: 9,
+                high_watermark: 9,
+                records: Some(records),
+                age: seconds.map(Duration::from_secs),
+            }),
+        };
+        let beside_undated = |known| LagSum::of(&[known, (1, None)].map(progress)).age;
+        assert_eq!([(2, Some(60)), (0, Some(0))].map(beside_undated), [Some(Duration::from_secs(60)), None]);
     }
 
     #[test]

@@ -102,5 +102,5 @@ fn changes_are_visible(monitor: &LagMonitor, group: &GroupSummary, partitions: &
 fn total(group_id: String, partitions: &[PartitionProgress]) -> Option<TotalLag> {
     let sum = Some(LagSum::of(partitions)).filter(|sum| sum.unanswered == 0)?;
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|chunk| chunk[0].topic.clone()).collect();
-    Some(TotalLag { group_id, topics, records: sum.records?, time: sum.age })
+    Some(TotalLag { group_id, topics, records: sum.records?, time: sum.age.filter(|_| sum.undated == 0) })
 }
