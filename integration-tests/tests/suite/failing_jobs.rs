@@ -27,6 +27,8 @@ const DEAD_LETTERS: &str = "dlq.jobs";
 /// The values at which workers always fail, and fail twice.
 const ALWAYS: &str = "release";
 const TWICE: &str = "twice";
+/// The jobs that never fail, in a queue in which some do.
+const HEALTHY_PERCENT: f64 = 89.0;
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let trial = |name: &str, body: fn(&mut Nodes, &[Family]) -> Result<()>| {
@@ -163,7 +165,7 @@ fn throughput(nodes: &mut Nodes, families: &[Family]) -> Result<()> {
                 worker.succeed(PATIENCE)?;
             }
             let [healthy, mixed] = seconds;
-            let kept = 100.0 * healthy / mixed;
+            let kept = HEALTHY_PERCENT * healthy / mixed;
             writeln!(
                 std::io::stdout(),
                 "{}, {work_ms} ms for a job: {healthy:.1} s without failures, {mixed:.1} s with them: {kept:.0} %",
