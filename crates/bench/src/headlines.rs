@@ -27,7 +27,8 @@ const fn line(case: &'static str, metric: &'static str, label: &'static str) -> 
 pub(crate) const LOADS: &str = "\
     The production-like cluster has TLS and 6,000 partitions with three replicas. Java and librdkafka applications write to a changing\n\
     hundred of them, and follow all in groups. They send only 20 records a second, because on two cores Kafka falls behind at 100, and\n\
-    each cluster has the machine to itself. On the busy node, a Java producer sends records of 1 KiB at full speed.";
+    each cluster has the machine to itself. Even this rate keeps both cores busy with Kafka, so its p99 includes waiting for them.\n\
+    On the busy node, a Java producer sends records of 1 KiB at full speed.";
 
 /// The lines. They are fixed, whichever broker wins them.
 pub(crate) const HEADLINES: [Headline; 7] = [
