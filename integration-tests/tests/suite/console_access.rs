@@ -179,7 +179,7 @@ fn page_does_not_wait_for_a_hung_cluster() -> Result<()> {
     };
     await_page(200, "Topics")?;
     nodes[1].signal(Signal::STOP)?;
-    let page = await_page(503, "No broker has answered within 1.7s. Check that a broker runs at");
+    let page = await_page(503, "No broker has answered within 1.6s. Check that a broker runs at");
     nodes[1].signal(Signal::CONT)?;
     ensure!(!page?.contains("cannot reach a broker"), "the page has waited for a new connection as well");
     await_page(200, "Topics").map(drop)

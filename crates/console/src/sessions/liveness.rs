@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// For how long pages rely on the last answers of the nodes.
 const AGE_MAX: Duration = Duration::from_secs(1);
 /// A page waits so many steps for the first broker. A pause of the console's own thread costs only one of them.
-const SILENT_STEPS: u32 = 17;
+const SILENT_STEPS: u32 = 16;
 const SILENT_STEP: Duration = Duration::from_millis(100);
 
 type LivenessResult = Result<Arc<Liveness>, ClientError>;
