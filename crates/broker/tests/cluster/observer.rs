@@ -17,6 +17,7 @@ use dohle_protocol::record_batch::BatchBuilder;
 use tokio::time::{Instant, sleep};
 
 use crate::finding::{Finder, Role};
+use crate::queue_resets::is_provoked;
 use crate::runs::REPLICAS;
 use crate::scenario::Scenario;
 use crate::transactional::{Producer, Versions};
@@ -128,7 +129,8 @@ impl Observer {
             self.admin.in_view_of(&liveness).describe_group_lag(&[GROUP.to_owned()], LagDetail::Partitions).await;
         let group = lags[GROUP].as_ref().map_err(|error| error.message())?;
         self.check_lag(group, asked);
-        let (findings, lag) = (health.map_err(|error| error.message())?.findings(), group.total());
+        let (mut findings, lag) = (health.map_err(|error| error.message())?.findings(), group.total());
+        findings.retain(|finding| !is_provoked(finding));
         let is_known = lag.records.is_some() && lag.age.is_some() && lag.findings().is_empty();
         if findings.is_empty() && is_known { Ok(()) } else { Err(format!("{findings:?}, {lag:?}")) }
     }

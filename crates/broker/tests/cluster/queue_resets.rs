@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_client::admin::Finding;
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use dohle_seams::RandomnessExt;
@@ -22,11 +23,19 @@ use crate::share_consumer::{ACCEPT, GAP, REJECT, RELEASE, ShareSession};
 use crate::workload::TOPIC;
 
 const GROUP: &str = "rewound";
+/// Now and then, the group gets this dead-letter topic, which never exists.
+const MISSING_TOPIC: &str = "dlq.missing";
 const STATE: &str = "__share_group_state";
 const TOPIC_RESOURCE: i8 = 2;
 const GROUP_RESOURCE: i8 = 32;
 /// A change waits for the end of the leaders' leases.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a finding names the mistake that this client makes on purpose. It may outlast the faults.
+pub(crate) fn is_provoked(finding: &Finding) -> bool {
+    let Finding::WrongDeadLetterTopic { group, reason } = finding else { return false };
+    group == GROUP && reason.contains(MISSING_TOPIC)
+}
 
 /// What has happened since the last change.
 #[derive(Debug, Default)]
@@ -96,7 +105,7 @@ impl RewoundGroup {
 
     async fn change(&self) {
         let (finder, random) = (&self.queue.finder, &self.queue.finder.randomness);
-        let topic = if random.below(3) == 0 { "dlq.missing" } else { DEAD_LETTERS };
+        let topic = if random.below(3) == 0 { MISSING_TOPIC } else { DEAD_LETTERS };
         self.set(GROUP_RESOURCE, GROUP, "errors.deadletterqueue.topic.name", topic).await;
         self.set(GROUP_RESOURCE, GROUP, "share.retry.backoff.ms", &(random.below(2) * 300).to_string()).await;
         {
