@@ -19,11 +19,11 @@ viewerTest('without a majority, each page says so once and claims no health, and
   signalOthers('SIGSTOP')
   await viewer.finds('', /no active controller/i)
   await viewer.auditAllLooks()
-  for (const path of ['brokers', 'topics', 'groups', 'groups/billing', 'transactions', 'topics/orders']) {
+  for (const path of ['brokers', 'topics', 'groups', 'groups/billing', 'transactions', 'users', 'quotas', 'topics/orders']) {
     await viewer.visit(path)
     const text = await viewer.text()
     assert.equal(text.match(/no active controller/gi)?.length, 1, `${path}:\n${text}`)
-    assert.doesNotMatch(text, /all in sync|healthy|no groups|no transactions/i, path)
+    assert.doesNotMatch(text, /all in sync|healthy|no groups|no transactions|no users|no quotas/i, path)
   }
   await viewer.sees('unknown')
   await viewer.auditAllLooks()

@@ -150,6 +150,11 @@ impl Request {
         self.liveness.as_ref().map(|(liveness, _)| &**liveness)
     }
 
+    /// Whether no controller is active, so that a broker may have missed the last changes.
+    pub(crate) fn lacks_controller(&self) -> bool {
+        self.liveness().is_some_and(Liveness::lacks_controller)
+    }
+
     /// Whether the metadata may be out of date. The frame of the page then says why.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.liveness().is_some_and(Liveness::is_in_doubt)

@@ -75,6 +75,7 @@ async fn list(request: Request) -> PageResult {
         ]
     });
     let table = Table::new("ACLs", columns).rows(rows).listing(&listing, pairs.len()).searchable();
+    let table = table.complete_if(!request.lacks_controller());
     let table = table.empty("No ACLs yet", "Unless allow.everyone.if.no.acl.found is set, only super users may do anything. Add an ACL for each application.");
     let add = changes::button(&request, Emphasis::Primary, "Add ACLs", &request.url(&["acls", "add"]));
     Ok(Page::new(Section::Acls, "ACLs", html! { (table) }).action(add).into())

@@ -62,7 +62,7 @@ async fn list(request: Request) -> PageResult {
         [entity_markup(entity), produce, consume, requests, mutations, connections, edit]
     });
     let table = Table::new("Quotas", columns).rows(rows).listing(&listing, entities.len()).searchable();
-    let table = table.empty(
+    let table = table.complete_if(!request.lacks_controller()).empty(
         "No quotas",
         "Any client may take a whole broker. A quota for the default user limits each user separately.",
     );

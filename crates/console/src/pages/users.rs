@@ -59,7 +59,7 @@ async fn list(request: Request) -> PageResult {
     });
     let table = Table::new("Users", columns).rows(rows).listing(&listing, credentials.len()).searchable();
     let body = html! {
-        (table.empty("No users with SCRAM credentials", "Add one for each application that logs in with a password."))
+        (table.complete_if(!request.lacks_controller()).empty("No users with SCRAM credentials", "Add one for each application that logs in with a password."))
         (ui::remark("The cluster does not store users who log in with PLAIN, a certificate or a token, so they are not listed."))
     };
     let add = changes::button(&request, Emphasis::Primary, "Add user", &request.url(&["set-password"]));

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{Liveness, PartitionSizes, Rates, TopicDescription, TopicRates};
+use dohle_client::admin::{PartitionSizes, Rates, TopicDescription, TopicRates};
 use futures_util::future::join;
 use maud::{Markup, html};
 
@@ -139,7 +139,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         details.insert(Details::load(&request, &listing, listing.visible(&topics)).await).sort(&listing, &mut topics);
     }
     let has_rates = request.is_dohle().await;
-    let is_complete = !request.liveness().is_some_and(Liveness::lacks_controller);
+    let is_complete = !request.lacks_controller();
     let table = table(&request, &listing, &topics, details.as_ref(), has_rates)
         .tools(views(&url, view, &all))
         .complete_if(is_complete);
