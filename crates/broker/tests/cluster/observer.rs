@@ -20,14 +20,12 @@ use crate::finding::{Finder, Role};
 use crate::queue_resets::is_provoked;
 use crate::runs::REPLICAS;
 use crate::scenario::Scenario;
-use crate::transactional::{Producer, Versions};
+use crate::transactional::{Producer, START_MS, Versions};
 use crate::world::{Absences, Cluster, address_of};
 
 /// The group stands at the second of three records in partition 0, and at the final marker in partition 1.
 const TOPIC: &str = "quiet";
 const GROUP: &str = "observed";
-/// The time at which simulated clocks begin.
-const FIRST_DAY_MS: i64 = 1_767_225_600_000;
 const RECORD_INTERVAL: Duration = Duration::from_millis(200);
 const QUESTION_INTERVAL: Duration = Duration::from_millis(700);
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -86,7 +84,7 @@ impl Observer {
         let finder = Finder::new(scenario.randomness ^ 0x0b5e, scenario.nodes, &cluster.network);
         let controllers = scenario.controllers;
         let timestamp_type = if scenario.randomness.is_multiple_of(3) { "LogAppendTime" } else { "CreateTime" };
-        let now_ms = FIRST_DAY_MS + i64::try_from(cluster.time().as_millis()).unwrap();
+        let now_ms = START_MS + i64::try_from(cluster.time().as_millis()).unwrap();
         let observer = cluster.run(async move {
             let appended = write(&finder, timestamp_type, now_ms).await;
             let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
