@@ -1,4 +1,4 @@
-//! The follower's side of a fetch session (KIP-227): the leader remembers the session's partitions, and each request
+//! The fetcher's side of a fetch session (KIP-227): the leader remembers the session's partitions, and each request
 //! contains only those that have changed. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,36 +8,41 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use dohle_protocol::messages::{FetchRequest, FetchResponse};
 
-use crate::following::FollowerPosition;
-
 /// A partition of a topic.
 pub type PartitionKey = (TopicId, PartitionIndex);
 
-/// The session with one leader, over one connection.
-#[derive(Debug, Default)]
-pub(crate) struct FetchSession {
+/// The session with one leader, over one connection. `P` is what a request tells about a partition.
+#[derive(Debug)]
+pub struct FetchSession<P> {
     /// 0 while no session exists. With epoch 0, it is the id of a session to close.
     id: i32,
     /// The epoch of the next request. 0 starts a new session.
     epoch: i32,
     /// The partitions to fetch.
-    positions: BTreeMap<PartitionKey, FollowerPosition>,
+    positions: BTreeMap<PartitionKey, P>,
     /// The partitions that the leader remembers differently.
     changed: BTreeSet<PartitionKey>,
 }
 
-impl FetchSession {
+impl<P> Default for FetchSession<P> {
+    fn default() -> Self {
+        Self { id: 0, epoch: 0, positions: BTreeMap::new(), changed: BTreeSet::new() }
+    }
+}
+
+impl<P: Copy + PartialEq> FetchSession<P> {
     /// Whether there is nothing to fetch.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.positions.is_empty()
     }
 
-    pub(crate) fn position(&self, key: PartitionKey) -> Option<FollowerPosition> {
+    /// From where a partition is fetched, if it is.
+    pub fn position(&self, key: PartitionKey) -> Option<P> {
         self.positions.get(&key).copied()
     }
 
     /// Sets from where a partition is fetched; `None` removes it. Returns whether that is a change.
-    pub(crate) fn set_position(&mut self, key: PartitionKey, position: Option<FollowerPosition>) -> bool {
+    pub fn set_position(&mut self, key: PartitionKey, position: Option<P>) -> bool {
         let before = match position {
             Some(position) => self.positions.insert(key, position),
             None => self.positions.remove(&key),
@@ -49,7 +54,7 @@ impl FetchSession {
     }
 
     /// Adds the session to `request`, with the changes since the last one.
-    pub(crate) fn fill(&mut self, request: &mut FetchRequest, partition_max_bytes: i32) {
+    pub fn fill(&mut self, request: &mut FetchRequest, describe: impl Fn(P) -> FetchPartition) {
         if self.epoch == 0 {
             self.changed = self.positions.keys().copied().collect();
         }
@@ -60,16 +65,7 @@ impl FetchSession {
                 forget(request, topic, index);
                 continue;
             };
-            let partition = FetchPartition {
-                partition: index.0,
-                current_leader_epoch: position.leader_epoch.0,
-                fetch_offset: position.offset.0,
-                last_fetched_epoch: position.last_fetched_epoch.map_or(-1, |epoch| epoch.0),
-                log_start_offset: position.log_start_offset.0,
-                partition_max_bytes,
-                high_watermark: position.high_watermark.0,
-                ..FetchPartition::default()
-            };
+            let partition = FetchPartition { partition: index.0, ..describe(*position) };
             match request.topics.last_mut().filter(|last| last.topic_id == topic.0) {
                 Some(last) => last.partitions.push(partition),
                 None => request.topics.push(FetchTopic {
@@ -83,7 +79,7 @@ impl FetchSession {
 
     /// Updates the session from a response. Returns false if the leader rejected the request; the next one then starts
     /// a new session.
-    pub(crate) fn on_response(&mut self, response: &FetchResponse) -> bool {
+    pub fn on_response(&mut self, response: &FetchResponse) -> bool {
         if response.error_code != ErrorCode::None.code() {
             self.reset();
             return false;
@@ -101,7 +97,7 @@ impl FetchSession {
 
     /// Makes the next request replace the session by a new one. Needed when it is unclear which partitions the leader
     /// remembers.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.epoch = 0;
     }
 }
@@ -119,36 +115,28 @@ fn forget(request: &mut FetchRequest, topic: TopicId, index: PartitionIndex) {
 
 #[cfg(test)]
 mod tests {
-    use dohle_model::{LeaderEpoch, Offset, Uuid};
+    use dohle_model::Uuid;
 
     use super::*;
 
-    fn wanted(partitions: &[(i32, i64)]) -> BTreeMap<PartitionKey, FollowerPosition> {
-        let position = |offset| FollowerPosition {
-            leader_epoch: LeaderEpoch(1),
-            offset: Offset(offset),
-            log_start_offset: Offset(0),
-            last_fetched_epoch: None,
-            high_watermark: Offset(0),
-            destination: crate::following::Destination::Log,
-        };
-        partitions.iter().map(|(index, at)| ((TopicId(Uuid([1; 16])), PartitionIndex(*index)), position(*at))).collect()
+    fn wanted(partitions: &[(i32, i64)]) -> BTreeMap<PartitionKey, i64> {
+        partitions.iter().map(|(index, at)| ((TopicId(Uuid([1; 16])), PartitionIndex(*index)), *at)).collect()
     }
 
     /// The next request's session epoch, partitions, and forgotten partitions.
-    fn request(session: &mut FetchSession, partitions: &[(i32, i64)]) -> (i32, Vec<i32>, Vec<i32>) {
+    fn request(session: &mut FetchSession<i64>, partitions: &[(i32, i64)]) -> (i32, Vec<i32>, Vec<i32>) {
         let mut request = FetchRequest::default();
         let wanted = wanted(partitions);
         for key in session.positions.keys().chain(wanted.keys()).copied().collect::<Vec<_>>() {
             session.set_position(key, wanted.get(&key).copied());
         }
-        session.fill(&mut request, 1000);
+        session.fill(&mut request, |fetch_offset| FetchPartition { fetch_offset, ..FetchPartition::default() });
         let named = request.topics.iter().flat_map(|topic| &topic.partitions).map(|asked| asked.partition).collect();
         let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone()).collect();
         (request.session_epoch, named, forgotten)
     }
 
-    fn answer(session: &mut FetchSession, session_id: i32, error: ErrorCode) -> bool {
+    fn answer(session: &mut FetchSession<i64>, session_id: i32, error: ErrorCode) -> bool {
         session.on_response(&FetchResponse { session_id, error_code: error.code(), ..FetchResponse::default() })
     }
 

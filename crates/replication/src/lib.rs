@@ -53,7 +53,7 @@ pub use directory_description::{
     DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError, ReplicaDescription,
 };
 pub use directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
-pub use fetch_session::PartitionKey;
+pub use fetch_session::{FetchSession, PartitionKey};
 pub use fetch_waiters::{AwaitedEnd, FetchWaiter};
 pub use following::FollowedLeader;
 pub use hosted_directory::HostedDirectory;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
-use dohle_protocol::messages::fetch_request::ReplicaState;
+use dohle_protocol::messages::fetch_request::{FetchPartition, ReplicaState};
 use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{FetchRequest, ListOffsetsRequest};
@@ -399,7 +399,15 @@ impl FetcherTask {
             max_bytes: settings.response_max_bytes,
             ..FetchRequest::default()
         };
-        self.planner.session.fill(&mut request, settings.partition_max_bytes);
+        self.planner.session.fill(&mut request, |position| FetchPartition {
+            current_leader_epoch: position.leader_epoch.0,
+            fetch_offset: position.offset.0,
+            last_fetched_epoch: position.last_fetched_epoch.map_or(-1, |epoch| epoch.0),
+            log_start_offset: position.log_start_offset.0,
+            partition_max_bytes: settings.partition_max_bytes,
+            high_watermark: position.high_watermark.0,
+            ..FetchPartition::default()
+        });
         let sent_at = Instant::now();
         let deadline = sent_at + settings.wait_max + settings.request_timeout;
         let response = tokio::select! {

@@ -42,7 +42,7 @@ pub(super) struct Obstacles<'a> {
 /// The partitions of a lane as its task has last seen them.
 #[derive(Default)]
 pub(super) struct Planner {
-    pub(super) session: FetchSession,
+    pub(super) session: FetchSession<FollowerPosition>,
     /// The partitions in the session.
     fetched: BTreeMap<PartitionKey, Arc<Partition>>,
     /// The partitions to look at before each request: all that are not idle.
