@@ -404,12 +404,8 @@ impl Partition {
             let next = if self.must_restore(&state) {
                 Role::Restoring(Box::new(state))
             } else {
-                let end = self.reader.log_end_offset();
-                state.begin_at(end);
-                // Writes to the disk, so the role must not be locked yet: everything asks for it.
                 let _operation = self.directory().operation();
-                log.assign_leader_epoch(state.leader_epoch(), end);
-                self.reader.confirm();
+                self.begin_epoch(&mut log, &mut state);
                 Role::Leader(state)
             };
             let mut role = self.role.write();
@@ -420,6 +416,14 @@ impl Partition {
         };
         self.on_role_changed(dismissed);
         self.advance_high_watermark();
+    }
+
+    /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
+    pub(crate) fn begin_epoch(&self, log: &mut PartitionLog, state: &mut LeaderState) {
+        let end = self.reader.log_end_offset();
+        state.begin_at(end);
+        log.assign_leader_epoch(state.leader_epoch(), end);
+        self.reader.confirm();
     }
 
     /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
@@ -530,6 +534,12 @@ impl Partition {
         self.close(CloseReason::Offline(error.to_string().into()));
         // Another replica can lead if the controller knows that this one is gone.
         self.directory().notify();
+    }
+
+    /// The largest leader epoch up to `epoch`, and the offset at which it ends (KIP-101). `None` if that is unknown.
+    #[must_use]
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.reader.end_offset_for_epoch(epoch)
     }
 
     /// Whether the high watermark has yet to reach the records of the leaders before `leader_epoch`. Until then, it may

@@ -46,19 +46,17 @@ impl Partition {
     /// The disk's error.
     pub fn finish_restoring(&self, epoch: LeaderEpoch, remote: Option<&LogState>) -> Result<(), PartitionError> {
         self.change_log(|log| {
-            if self.restoring_epoch() != Some(epoch) {
-                return Ok(());
-            }
+            let mut state = match &*self.role.read() {
+                Role::Restoring(state) if state.leader_epoch() == epoch => state.clone(),
+                _ => return Ok(()),
+            };
             if let Some(remote) = remote {
                 self.continue_after(log, remote, Some(epoch))?;
             }
-            let end = self.reader().log_end_offset();
-            log.assign_leader_epoch(epoch, end);
-            self.reader().confirm();
+            self.begin_epoch(log, &mut state);
             let mut role = self.role.write();
             // The log's lock admits no other role meanwhile, except that of being idle.
-            if let Role::Restoring(mut state) = std::mem::replace(&mut *role, Role::Idle) {
-                state.begin_at(end);
+            if matches!(*role, Role::Restoring(_)) {
                 self.change_role(&mut role, Role::Leader(*state));
             }
             Ok(())

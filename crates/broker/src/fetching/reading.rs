@@ -379,7 +379,7 @@ impl FetchOperation {
         let reader = partition.reader();
         let last_fetched = (position.last_fetched_epoch >= 0).then_some(LeaderEpoch(position.last_fetched_epoch));
         // Read before the start, by which a follower learns that the epoch of its last record may have been deleted.
-        let known_epoch_end = last_fetched.and_then(|epoch| reader.end_offset_for_epoch(epoch));
+        let known_epoch_end = last_fetched.and_then(|epoch| partition.end_offset_for_epoch(epoch));
         let log_start_offset = reader.log_start_offset();
         // Read before the records: concurrent appends belong to the next response.
         let high_watermark = partition.high_watermark();

@@ -55,7 +55,7 @@ fn lookup(context: &RequestContext<'_>, topic: &str, asked: &OffsetForLeaderPart
     let found = context.partition(topic, PartitionIndex(asked.partition)).and_then(|partition| {
         partition.check_leadership(requested).map_err(|error| error.error_code())?;
         let epoch = Some(asked.leader_epoch).filter(|epoch| *epoch != UNDEFINED_EPOCH);
-        Ok(epoch.and_then(|epoch| partition.reader().end_offset_for_epoch(LeaderEpoch(epoch))))
+        Ok(epoch.and_then(|epoch| partition.end_offset_for_epoch(LeaderEpoch(epoch))))
     });
     match found {
         Ok(Some((epoch, end))) => EpochEndOffset {

@@ -145,7 +145,7 @@ impl SharePartition {
     /// an operator may have set the offset at any time.
     fn first_new_offset(&self, reached: Offset, delivered_in: Option<LeaderEpoch>) -> Option<Offset> {
         let reader = self.log.reader();
-        let end_of = |epoch| reader.end_offset_for_epoch(epoch).map(|(_, end)| end);
+        let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
         let inherited_end = (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
         match delivered_in {
             // The end of that epoch alone proves nothing: a leader may keep the epoch of its read while it leads.
