@@ -6,6 +6,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
 
@@ -23,6 +24,9 @@ use crate::store::Store;
 const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 /// A broker that is behind a backup for longer has probably come back from an old disk.
 const LAG_MAX: Duration = Duration::from_mins(1);
+
+/// A kept backup is deleted once the next one is so old, in milliseconds.
+const KEPT_FOR_MS: i64 = 30 * 24 * 3600 * 1000;
 
 /// What a backup is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,6 +116,7 @@ impl Backup {
 pub struct BackupWriter {
     subject: Subject,
     rebuilt_at: i64,
+    is_after_start: bool,
     /// The hash, the version and the time of the last write, if that has succeeded.
     written: Option<(u64, Version, Instant)>,
     /// Since when the stored backup is ahead of this writer, and whether a copy of it is kept.
@@ -122,7 +127,14 @@ impl BackupWriter {
     /// `rebuilt_at` is the first metadata offset of a rebuilt quorum, and otherwise 0.
     #[must_use]
     pub fn new(subject: Subject, rebuilt_at: i64) -> Self {
-        Self { subject, rebuilt_at, written: None, behind: None }
+        Self { subject, rebuilt_at, is_after_start: false, written: None, behind: None }
+    }
+
+    /// Sets whether this process has yet to store a backup of the subject. It cannot tell whether its disks are older
+    /// than the stored one, and so keeps a copy of that.
+    #[must_use]
+    pub fn after_start(self, is_after_start: bool) -> Self {
+        Self { is_after_start, ..self }
     }
 
     /// Stores a backup, unless the same content was stored recently. After a failure it writes in any case, which
@@ -144,7 +156,7 @@ impl BackupWriter {
         };
         let (key, bytes) = (self.subject.key(store), backup.encode(self.subject));
         let version = store.writable().await?.put_if(&key, bytes, former.as_ref()).await?;
-        (self.written, self.behind) = (Some((hash, version, Instant::now())), None);
+        (self.written, self.behind, self.is_after_start) = (Some((hash, version, Instant::now())), None, false);
         Ok(())
     }
 
@@ -161,12 +173,19 @@ impl BackupWriter {
         let is_ahead = stored.position > backup.position;
         let wants_copy = match self.behind {
             Some((since, is_kept)) => !is_kept && (!is_ahead || since.elapsed() >= LAG_MAX),
-            None => (1..self.rebuilt_at).contains(&stored.position),
+            None => {
+                (1..self.rebuilt_at).contains(&stored.position)
+                    || (self.is_after_start && stored.content != backup.content)
+            }
         };
         if wants_copy {
-            let copy = store.key(&format!("kept/{}.{}", self.subject.name(), stored.taken_at_ms));
+            let stem = store.key(&format!("kept/{}.", self.subject.name()));
+            let copy = format!("{stem}{}", stored.taken_at_ms);
             store.writable().await?.put(&copy, object.bytes).await?;
-            tracing::warn!(copy, "kept a backup that may be newer than the disks of this cluster");
+            tracing::info!(copy, "kept the former backup, in case the disks of this cluster are older");
+            if let Err(error) = prune_kept(store, &stem, backup.taken_at_ms).await {
+                tracing::warn!(%error, "cannot delete old copies of a backup");
+            }
             self.behind = Some((Instant::now(), true));
         }
         if !is_ahead {
@@ -178,4 +197,17 @@ impl BackupWriter {
              from the bucket with `dohle restore`, or from the disks with `dohle recover rebuild`"
         )))
     }
+}
+
+/// Deletes the copies that have long had a successor. Their keys are `stem` and a time.
+async fn prune_kept(store: &Store, stem: &str, now_ms: i64) -> Result<(), TieringError> {
+    let (folder, name) = stem.rsplit_once('/').unwrap_or_default();
+    let objects = store.bucket().list(folder).await?.objects;
+    let times = objects.iter().filter_map(|object| object.strip_prefix(name)?.parse::<i64>().ok());
+    let mut old: BTreeSet<i64> = times.filter(|time_ms| *time_ms < now_ms - KEPT_FOR_MS).collect();
+    old.pop_last();
+    for time_ms in old {
+        store.writable().await?.delete(&[format!("{stem}{time_ms}")]).await?;
+    }
+    Ok(())
 }

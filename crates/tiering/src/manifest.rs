@@ -7,6 +7,7 @@ mod codec;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -17,6 +18,9 @@ use crate::status::RemoteSummary;
 
 /// Leader epochs and their start offsets, in ascending order.
 type Epochs = Vec<(LeaderEpoch, Offset)>;
+
+/// A leader that lacks the deleted records of an earlier epoch than so many reports them as a gap.
+const CLEARED_EPOCHS_MAX: usize = 256;
 
 /// The name of a remote segment's folder. No two attempts to upload share one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,6 +119,22 @@ fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
     entries.take_while(|(_, start)| *start < offsets.end).collect()
 }
 
+/// The offsets of each of `epochs` that lie before `end`.
+fn epoch_ranges(epochs: &Epochs, end: Offset) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
+    let ends = epochs.iter().skip(1).map(move |(_, next)| end.min(*next)).chain([end]);
+    epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, *start..end)).filter(|(_, range)| !range.is_empty())
+}
+
+/// Notes that the records with these `epochs` are deleted up to `end`.
+fn note_cleared(cleared: &mut BTreeMap<LeaderEpoch, Offset>, epochs: &Epochs, end: Offset) {
+    for (epoch, offsets) in epoch_ranges(epochs, end) {
+        cleared.entry(epoch).and_modify(|end| *end = offsets.end.max(*end)).or_insert(offsets.end);
+        if cleared.len() > CLEARED_EPOCHS_MAX {
+            cleared.pop_first();
+        }
+    }
+}
+
 /// The total retention of a topic at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Retention {
@@ -146,9 +166,9 @@ pub struct Manifest {
     pub write_count: i64,
     /// From the log start offset to the next offset to upload.
     pub offsets: Range<Offset>,
-    /// The highest offset up to which any leader has deleted records on purpose. It exceeds the log start offset only
-    /// after an unclean election, or after tiering was off.
-    pub cleared_end: Offset,
+    /// The latest leader epochs whose records were deleted on purpose, each with the offset at which those end. Another
+    /// replica may still begin before that, after an unclean election or after tiering was off.
+    pub cleared: BTreeMap<LeaderEpoch, Offset>,
     /// The leader epochs of these offsets, with their start offsets.
     pub epochs: Epochs,
     /// In ascending order.
@@ -164,7 +184,7 @@ impl Default for Manifest {
             leader_epoch: LeaderEpoch(-1),
             write_count: 0,
             offsets: Offset(0)..Offset(0),
-            cleared_end: Offset(0),
+            cleared: BTreeMap::new(),
             epochs: Vec::new(),
             segments: Vec::new(),
             set_aside: Vec::new(),
@@ -265,12 +285,15 @@ impl Manifest {
         let start = log.start.max(self.offsets.start.min(self.inherited_end(log)));
         let uploaded_end = self.uploaded_end(log);
         self.set_aside_from(uploaded_end);
-        self.offsets = start..uploaded_end.max(start);
+        self.offsets.end = uploaded_end;
         self.raise_start(start);
         self.take_back(log);
         // Records that were deleted on purpose leave no gap, although other leaders still had these offsets.
-        let cleared_end = self.cleared_end.min(log.local_base);
-        if self.offsets.end < cleared_end {
+        let cleared = epoch_ranges(&log.epochs, log.local_base).filter_map(|(epoch, offsets)| {
+            self.cleared.get(&epoch).filter(|end| **end > offsets.start).map(|end| offsets.end.min(*end))
+        });
+        if let Some(cleared_end) = cleared.max().filter(|end| self.offsets.end < *end) {
+            self.adopt_epochs(log);
             self.raise_start(cleared_end);
             self.take_back(log);
         }
@@ -335,25 +358,32 @@ impl Manifest {
         }
         self.raise_start(start.max(self.offsets.start));
         // They expire from the front, too, in case their leader returns.
-        self.set_aside.retain(|(segment, _)| {
-            let expires = segment.offsets.start <= self.cleared_end && retention.is_old(segment);
-            self.cleared_end = self.cleared_end.max(if expires { segment.offsets.end } else { Offset(0) });
-            !expires
+        let mut front = self.cleared.values().copied().fold(self.offsets.start, Offset::max);
+        self.remove_set_aside(|segment| {
+            let expires = segment.offsets.start <= front && retention.is_old(segment);
+            front = front.max(if expires { segment.offsets.end } else { Offset(0) });
+            expires
         });
     }
 
+    fn remove_set_aside(&mut self, mut is_removed: impl FnMut(&RemoteSegment) -> bool) {
+        for (segment, epochs) in self.set_aside.extract_if(.., |(segment, _)| is_removed(segment)) {
+            note_cleared(&mut self.cleared, &epochs, segment.offsets.end);
+        }
+    }
+
     fn raise_start(&mut self, start: Offset) {
+        note_cleared(&mut self.cleared, &self.epochs, start.min(self.offsets.end));
         self.offsets = start..self.offsets.end.max(start);
-        self.cleared_end = self.cleared_end.max(start);
         self.segments.retain(|segment| segment.offsets.end > start);
-        self.set_aside.retain(|(segment, _)| segment.offsets.end > start);
+        self.remove_set_aside(|segment| segment.offsets.end <= start);
         self.epochs = epochs_in(&self.epochs, &self.offsets);
     }
 
     /// Removes all segments, because tiering was turned off.
     pub(crate) fn clear(&mut self, start: Offset) {
-        self.cleared_end = self.listed().map(|segment| segment.offsets.end).fold(self.cleared_end, Offset::max);
-        (self.offsets, self.epochs) = (start..start, Vec::new());
-        (self.segments, self.set_aside) = (Vec::new(), Vec::new());
+        self.raise_start(self.offsets.end);
+        self.remove_set_aside(|_| true);
+        self.offsets = start..start;
     }
 }

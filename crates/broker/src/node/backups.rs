@@ -67,6 +67,7 @@ impl Backups {
 
     async fn keep_current(&self) {
         let (mut writers, mut failing_since) = (BTreeMap::new(), None);
+        let mut written = BTreeSet::new();
         loop {
             let Some(store) = self.remote_logs.writable_store() else {
                 sleep(self.interval.min(RETRY_PAUSE)).await;
@@ -78,8 +79,13 @@ impl Backups {
             writers.retain(|duty, _| duties.contains(duty));
             // One at a time, which bounds the memory.
             for &duty @ (subject, _) in &duties {
-                let writer = writers.entry(duty).or_insert_with(|| BackupWriter::new(subject, rebuilt_at));
-                let Err(error) = self.back_up(writer, &store, &image, subject).await else { continue };
+                let writer = writers
+                    .entry(duty)
+                    .or_insert_with(|| BackupWriter::new(subject, rebuilt_at).after_start(!written.contains(&subject)));
+                let Err(error) = self.back_up(writer, &store, &image, subject).await else {
+                    written.insert(subject);
+                    continue;
+                };
                 has_failed = true;
                 // Short failures are usual when leaders change.
                 let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_PAUSE;

@@ -80,6 +80,17 @@ async fn old_disks_keep_a_copy_of_a_newer_backup() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_start_keeps_the_former_backup_for_a_time() {
+    let bucket = SimulatedBucket::new(1);
+    let (store, late) = (store_in(&bucket), KEPT_FOR_MS + 3);
+    for (taken_at_ms, content) in [(1, "a"), (2, "b"), (3, "c"), (4, "c"), (late, "d")] {
+        let backup = Backup { taken_at_ms, ..backup(0, 5, content) };
+        BackupWriter::new(SUBJECT, 0).after_start(true).write(&store, &backup).await.unwrap();
+    }
+    assert_eq!(store.bucket().list("c/f/kept/offsets").await.unwrap().objects, ["3.2", "3.4"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restored_cluster_notices_another_bucket() {
     for (is_read_only, key) in [(false, "c/f/owner"), (true, "c/f/backups/metadata")] {
         let (bucket, claim) =

@@ -58,7 +58,7 @@ impl Manifest {
         let (mut out, mut previous) = (Encoder::default(), Previous::default());
         let Self { generation, leader_epoch, write_count, offsets, .. } = self;
         out.numbers([(*generation).into(), leader_epoch.0.into(), *write_count, offsets.start.0, offsets.end.0]);
-        out.numbers([self.cleared_end.0]);
+        encode_epochs(&mut out, &Vec::from_iter(self.cleared.clone()));
         encode_epochs(&mut out, &self.epochs);
         out.list(&self.segments, |out, segment| previous.encode(out, segment));
         out.list(&self.set_aside, |out, (segment, epochs)| {
@@ -77,7 +77,7 @@ impl Manifest {
             leader_epoch: LeaderEpoch(from.number()?),
             write_count: from.number()?,
             offsets: Offset(from.number()?)..Offset(from.number()?),
-            cleared_end: Offset(from.number()?),
+            cleared: decode_epochs(&mut from)?.into_iter().collect(),
             epochs: decode_epochs(&mut from)?,
             segments: from.list(|from| previous.decode(from))?,
             set_aside: from.list(|from| Some((previous.decode(from)?, decode_epochs(from)?)))?,

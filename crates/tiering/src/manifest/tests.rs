@@ -1,7 +1,5 @@
 //! Tests of the decisions about remote segments.
 
-use std::collections::BTreeMap;
-
 use proptest::prelude::*;
 
 use super::*;
@@ -88,6 +86,18 @@ fn old_manifest_leaves_a_gap_which_a_replica_with_these_records_keeps_and_fills(
     assert_eq!(manifest.uploaded_end(&other), Offset(30));
     elect(&mut manifest, &other);
     assert_eq!((manifest.offsets.end, manifest.summary().gap), (Offset(30), None));
+}
+
+#[test]
+fn old_manifest_of_an_unclean_leader_leaves_a_gap_where_other_records_were_deleted() {
+    let (mut manifest, unclean) = (uploaded(), log(0, 0, 40, &[(0, 0), (1, 5)]));
+    manifest.expire(Offset(30), Retention::default());
+    elect(&mut manifest, &unclean);
+    upload(&mut manifest, &unclean, 15);
+    manifest.expire(Offset(8), Retention::default());
+    assert_eq!(elect(&mut manifest, &log(8, 25, 40, &[(0, 0), (1, 5), (2, 40)])), []);
+    assert_eq!((manifest.offsets.start, manifest.summary().gap), (Offset(8), Some(Offset(15)..Offset(25))));
+    assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest));
 }
 
 #[test]

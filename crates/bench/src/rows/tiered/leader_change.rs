@@ -138,14 +138,14 @@ fn elect(cluster: &Cluster, topic: &str, replicas: [u16; 3]) -> Result<Instant> 
 fn long_manifest() -> Result<Vec<u8>> {
     const APART_MS: i64 = 1000;
     let first_ms = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())? - SEGMENTS * APART_MS;
-    let (writer, offsets, cleared_end, epochs, set_aside) = ([0, 0, 0], [0, SEGMENTS], [0], [1, 0, 0], [0]);
+    let (writer, offsets, cleared, epochs, set_aside) = ([0, 0, 0], [0, SEGMENTS], [0], [1, 0, 0], [0]);
     let segment = |index| {
         let (later_ms, attempt, size_bytes) = (if index == 0 { first_ms } else { APART_MS }, 1 << 31, 1 << 30);
         [0, 0, 1, 0, later_ms, 0, attempt, size_bytes]
     };
     let segments: Vec<i64> = (0..SEGMENTS).flat_map(segment).collect();
     let mut bytes = b"DPM0".to_vec();
-    for number in [&writer[..], &offsets, &cleared_end, &epochs, &[SEGMENTS], &segments, &set_aside].concat() {
+    for number in [&writer[..], &offsets, &cleared, &epochs, &[SEGMENTS], &segments, &set_aside].concat() {
         // A signed varint that is not negative.
         let mut rest = 2 * number;
         while rest >= 0x80 {
