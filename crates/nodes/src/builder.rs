@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::listener::{Listener, Purpose};
 use crate::node::Node;
-use crate::nodes::Nodes;
+use crate::nodes::{CLUSTER_ID, Nodes};
 use crate::program::Program;
 use crate::relay::Relay;
 use crate::settings::Quorum;
@@ -47,7 +47,7 @@ impl Builder {
             Node::new(id, program.clone(), folder.as_ref().join(format!("node-{id}")), listeners)
         };
         let nodes = nodes.into_iter().map(node).collect();
-        Self(Nodes { nodes, quorum: Quorum::Static, folder: Box::new(folder) })
+        Self(Nodes { nodes, quorum: Quorum::Static, cluster_id: CLUSTER_ID, folder: Box::new(folder) })
     }
 
     /// The folder above those of the nodes, for files that their settings name.
@@ -59,6 +59,12 @@ impl Builder {
     /// Chooses the kind of quorum.
     pub fn quorum(mut self, quorum: Quorum) -> Self {
         self.0.quorum = quorum;
+        self
+    }
+
+    /// Formats the nodes with another id than [`CLUSTER_ID`].
+    pub fn cluster_id(mut self, cluster_id: &'static str) -> Self {
+        self.0.cluster_id = cluster_id;
         self
     }
 

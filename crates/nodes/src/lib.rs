@@ -30,4 +30,5 @@ pub use listener::{Listener, Purpose};
 pub use node::Node;
 pub use nodes::{CLUSTER_ID, Nodes};
 pub use program::Program;
+pub use relay::Relay;
 pub use settings::Quorum;

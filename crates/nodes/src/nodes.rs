@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::process::run_to_end;
 use crate::settings::{Quorum, options_without_file};
 
-/// The id of every cluster.
+/// The id of a formatted cluster, unless its builder is given another.
 pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
 /// The nodes of a cluster, indexed by their ids. An unknown id is a panic. Dropping them kills the processes, and then
@@ -19,6 +19,7 @@ pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 pub struct Nodes {
     pub(crate) nodes: Vec<Node>,
     pub(crate) quorum: Quorum,
+    pub(crate) cluster_id: &'static str,
     pub(crate) folder: Box<dyn AsRef<Path> + Send + Sync>,
 }
 
@@ -54,7 +55,7 @@ impl Nodes {
         let Some(voters) = self.quorum.format_options(node, &self.nodes)? else { return Ok(()) };
         self.write_settings(node)?;
         let mut command = node.command(node.program.storage_tool());
-        command.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(node.settings_file());
+        command.args(["format", "--cluster-id", self.cluster_id, "--config"]).arg(node.settings_file());
         command.args(voters).args(&node.format_options);
         run_to_end(command).with_context(|| format!("format node {id}"))
     }

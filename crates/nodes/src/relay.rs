@@ -23,7 +23,7 @@ const CHUNKS_MAX: usize = 1024;
 /// handshake of TCP. The relay listens only while its target does, because nodes recognise a dead process by refused
 /// connections. Unlike on a real network, these refusals arrive at once.
 #[derive(Debug)]
-pub(crate) struct Relay(Arc<Route>);
+pub struct Relay(Arc<Route>);
 
 #[derive(Debug)]
 struct Route {
@@ -35,7 +35,8 @@ struct Route {
 
 impl Relay {
     /// Starts a relay on a free port of 127.0.0.1, in front of `target`, which is `host:port`.
-    pub(crate) fn start(target: String, round_trip: Duration) -> Self {
+    #[must_use]
+    pub fn start(target: String, round_trip: Duration) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
         let route = Arc::new(Route { address, target, round_trip, is_dropped: AtomicBool::new(false) });
         let own = Arc::clone(&route);
@@ -51,7 +52,8 @@ impl Relay {
     }
 
     /// Where it listens: `host:port`.
-    pub(crate) fn address(&self) -> &str {
+    #[must_use]
+    pub fn address(&self) -> &str {
         &self.0.address
     }
 }
