@@ -22,6 +22,7 @@ pub mod hash_order;
 pub mod listener;
 mod listener_security;
 mod memory_budget;
+mod mirror_config;
 pub mod properties_file;
 pub mod property;
 mod references;
@@ -52,6 +53,9 @@ pub use environment::EnvironmentSettings;
 pub use group_config::{built_in_assignor, group_number, validate_group_configs};
 pub use listener::{AdvertisedAddress, Listener, SecurityProtocol};
 pub use memory_budget::MemoryBudget;
+pub use mirror_config::{
+    MirrorConfig, MirrorConfigError, MirrorSecrets, MirrorSecurity, NamePatterns, ResolvedSecurity, SecretSource,
+};
 pub use property::is_unknown_to_kafka_4_3;
 pub use references::{Providers, ReferenceError, ReferenceSource};
 pub use remote_storage::{RemoteLogConfig, validate_tiering};

@@ -103,6 +103,11 @@ budgets! {
         remote_uploads_bytes = Bytes(1, 32), "Uploads to remote storage", "Further uploads wait.";
         remote_downloads_bytes = Bytes(1, 16), "Downloads from remote storage", "Consumers of remote records wait.";
         remote_indexes_bytes = Bytes(1, 32), "Manifests and indexes of remote segments", "They are downloaded again.";
+        mirror_fetches_bytes = Bytes(1, 8), "Records that mirrors fetch", "Fetches get smaller, which slows distant mirrors.";
+        mirror_responses_bytes = Bytes(1, 4), "Responses that are arriving from the source of one mirror",
+            "A further response closes its connection.";
+        mirror_response_elements = OneFor(KIB), "Elements in one response from the source of a mirror",
+            "The mirror reports an error.";
         console_reading_bytes = Bytes(1, 8), "Records that the console reads", "The console runs fewer searches at once.";
         console_batch_bytes = Bytes(1, 16), "One batch that the console unpacks", "The console does not show it.";
     }
@@ -233,6 +238,9 @@ mod tests {
             remote_uploads_bytes: 8 * MIB,
             remote_downloads_bytes: 16 * MIB,
             remote_indexes_bytes: 8 * MIB,
+            mirror_fetches_bytes: 32 * MIB,
+            mirror_responses_bytes: 64 * MIB,
+            mirror_response_elements: 262_144,
             console_reading_bytes: 32 * MIB,
             console_batch_bytes: 16 * MIB,
             partitions_bytes: 32 * MIB,

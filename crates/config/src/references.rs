@@ -102,7 +102,7 @@ enum Provider {
 
 /// What a provider does to its texts, according to `param.escape`. Kafka inserts them as they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Escape {
+pub(crate) enum Escape {
     Nothing,
     /// They stand between quotes in a JAAS module, to which a password with a quote could otherwise add users.
     Jaas,
@@ -118,7 +118,7 @@ impl Escape {
         }
     }
 
-    fn apply(self, text: String) -> String {
+    pub(crate) fn apply(self, text: String) -> String {
         match self {
             Self::Nothing => text,
             // The brace would look like a reference that has not been resolved.
@@ -133,6 +133,12 @@ struct Reference<'a> {
     provider: &'a str,
     path: &'a str,
     key: &'a str,
+}
+
+/// What a reference would read.
+pub(crate) enum Place<'a> {
+    File(PathBuf),
+    Variable(&'a str),
 }
 
 impl Settings {
@@ -202,6 +208,37 @@ impl Providers {
         })
     }
 
+    /// Adds Kafka's providers as `file`, `directory` and `env`, unless these names are taken. They have no limits.
+    pub(crate) fn with_usual_names(mut self) -> Self {
+        for (name, provider) in [
+            ("file", Provider::File { allowed: None }),
+            ("directory", Provider::Directory { allowed: None }),
+            ("env", Provider::Variable { allowed: None }),
+        ] {
+            self.by_name.entry(name.to_owned()).or_insert((provider, Escape::Nothing));
+        }
+        self
+    }
+
+    /// Resolves a value that is a single reference, if `permit` accepts its place. Nothing is escaped. Blocks.
+    pub(crate) fn resolve_permitted(
+        &self,
+        value: &str,
+        source: &dyn ReferenceSource,
+        permit: impl Fn(Place<'_>) -> Result<(), String>,
+    ) -> Result<String, String> {
+        let reference = single_reference(value).ok_or("it is not a reference")?;
+        let Some((provider, _)) = self.by_name.get(reference.provider) else {
+            return Err(format!("the provider {} is missing in {PROVIDERS} of the broker", reference.provider));
+        };
+        permit(match provider {
+            Provider::File { .. } => Place::File(reference.path.into()),
+            Provider::Directory { .. } => Place::File(Path::new(reference.path).join(reference.key)),
+            Provider::Variable { .. } => Place::Variable(reference.key),
+        })?;
+        provider.resolve(&reference, source).map_err(|error| error.to_string())
+    }
+
     /// Checks a dynamic setting. A client has written it, and must neither choose which files and variables a node may
     /// read, nor see their content.
     pub(crate) fn check_dynamic(&self, name: &str, value: &str) -> Result<(), ReferenceError> {
@@ -231,7 +268,7 @@ pub(crate) fn is_detail(name: &str) -> bool {
     name.strip_prefix(PROVIDERS).is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn entries(list: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn entries(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
@@ -324,6 +361,15 @@ fn replace(
     }
     replaced.push_str(rest);
     Ok(is_changed.then_some(replaced))
+}
+
+/// Whether a value is a reference and nothing else.
+pub(crate) fn is_reference(value: &str) -> bool {
+    single_reference(value).is_some()
+}
+
+fn single_reference(value: &str) -> Option<Reference<'_>> {
+    parse(value.strip_prefix("${")?.strip_suffix('}').filter(|inner| !inner.contains('}'))?)
 }
 
 /// Reads `provider:path:key` or `provider:key`.

@@ -22,6 +22,7 @@ use crate::dynamic_rules::{is_secret_of_store, listener_property};
 use crate::group_config::{built_in_assignor, has_duplicates};
 use crate::listener_security::names_foreign_handler;
 use crate::memory_budget::{self, LIMIT_MIN_BYTES};
+use crate::mirror_config::{ALLOWLIST, check_allowlist};
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
 use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources};
@@ -345,6 +346,9 @@ impl<'a> Resolution<'a> {
         self.require(memory_budget::LIMIT, memory.is_none_or(|bytes| bytes == -1 || bytes >= LIMIT_MIN_BYTES), || {
             format!("{} must be at least {LIMIT_MIN_BYTES}, or -1 for no limit", memory_budget::LIMIT)
         });
+        if let Some(Err(message)) = self.settings.get(ALLOWLIST).map(|list| check_allowlist(&list.value)) {
+            self.refuse(ALLOWLIST, message);
+        }
         let queued = self.number("queued.max.request.bytes");
         self.require(
             "queued.max.request.bytes",
