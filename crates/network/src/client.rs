@@ -22,7 +22,7 @@ use dohle_protocol::header::{ActiveController, ForwardedClient};
 use dohle_protocol::messages::ApiVersionsResponse;
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, VersionRange, Writer};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use self::session::Session;
@@ -70,6 +70,22 @@ pub struct ClientOptions {
     pub credentials: Option<Arc<dyn Credentials>>,
     /// The node that the address should lead to, if that is known.
     pub expected_node: Option<ExpectedNode>,
+}
+
+/// How much a peer that is not trusted may send. A response beyond that ends its connection before it is read.
+#[derive(Clone, Debug)]
+pub struct ResponseLimits {
+    each_bytes: usize,
+    /// One permit for each byte.
+    arriving: Arc<Semaphore>,
+}
+
+impl ResponseLimits {
+    /// `total_bytes` is for the incomplete responses on all connections that have a clone of these limits.
+    #[must_use]
+    pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
+        Self { each_bytes, arriving: Arc::new(Semaphore::new(total_bytes.min(Semaphore::MAX_PERMITS))) }
+    }
 }
 
 /// An encoded request.
@@ -171,8 +187,22 @@ impl Client {
         runtime: &Handle,
         deadline: Instant,
     ) -> Result<Self, CallError> {
+        Self::open_with_limits(stream, options, None, runtime, deadline).await
+    }
+
+    /// Like [`open`](Self::open), with limits for the responses.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn open_with_limits(
+        stream: Box<dyn ByteStream>,
+        options: ClientOptions,
+        limits: Option<ResponseLimits>,
+        runtime: &Handle,
+        deadline: Instant,
+    ) -> Result<Self, CallError> {
         let ClientOptions { client_id, is_node, credentials, expected_node } = options;
-        let mut client = Self::start(stream, client_id, is_node, runtime);
+        let mut client = Self::start(stream, client_id, is_node, limits, runtime);
         let has_expectation = expected_node.is_some();
         client.versions = Arc::new(versions::negotiate(&client, expected_node, deadline).await?);
         client.is_unconfirmed = has_expectation && !versions::checks_expected_broker(&client.versions);
@@ -187,12 +217,18 @@ impl Client {
     /// Creates a node's client that neither negotiates nor logs in, for callers that choose the versions themselves.
     #[must_use]
     pub fn new(stream: Box<dyn ByteStream>, client_id: &str, runtime: &Handle) -> Self {
-        Self::start(stream, client_id.to_owned(), true, runtime)
+        Self::start(stream, client_id.to_owned(), true, None, runtime)
     }
 
-    fn start(stream: Box<dyn ByteStream>, client_id: String, is_node: bool, runtime: &Handle) -> Self {
+    fn start(
+        stream: Box<dyn ByteStream>,
+        client_id: String,
+        is_node: bool,
+        limits: Option<ResponseLimits>,
+        runtime: &Handle,
+    ) -> Self {
         let peer_address = stream.peer_address();
-        let queue = task::spawn(stream, client_id, runtime);
+        let queue = task::spawn(stream, client_id, limits, runtime);
         Self {
             queue,
             is_node,
@@ -208,6 +244,12 @@ impl Client {
     #[must_use]
     pub fn peer_address(&self) -> SocketAddr {
         self.peer_address
+    }
+
+    /// The number of bytes that have arrived. It tells a slow response from a silent peer.
+    #[must_use]
+    pub fn received_bytes(&self) -> usize {
+        self.queue.received_bytes()
     }
 
     /// The time since the end of the handshakes.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,9 +13,9 @@ use dohle_protocol::header::{RequestHeader, ResponderRole, decode_responder};
 use dohle_protocol::{ApiKey, Reader, Writer};
 use dohle_seams::workers::rescuable;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
-use super::{Call, CallError, ClientResponse};
+use super::{Call, CallError, ClientResponse, ResponseLimits};
 use crate::byte_stream::{ByteStream, WriteHint};
 
 /// The capacity of the queue to the connection's task. Callers wait while it is full.
@@ -27,6 +28,8 @@ const READ_BYTES: usize = 16 * 1024;
 const RESERVED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The limit of the first response. The first bytes of other protocols, such as `HTTP`, read as a larger size.
 const FIRST_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// The limit of versions and of the steps of a login, if the connection has [`ResponseLimits`].
+const HANDSHAKE_BYTES_MAX: usize = 64 * 1024;
 /// The first bytes of an alert in TLS, with which some servers answer a request without encryption.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
@@ -62,12 +65,17 @@ pub(super) struct Queue {
     requests: mpsc::Sender<QueuedRequest>,
     /// Why the connection ended, once it has.
     ended: watch::Receiver<Option<Arc<io::Error>>>,
+    received_bytes: Arc<AtomicUsize>,
 }
 
 impl Queue {
     /// Waits for room. If the task has ended, the request is dropped with its reply, which tells the caller.
     pub(super) async fn push(&self, request: QueuedRequest) {
         drop(self.requests.send(request).await);
+    }
+
+    pub(super) fn received_bytes(&self) -> usize {
+        self.received_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -85,9 +93,15 @@ impl Queue {
 }
 
 /// Starts the task of a connection.
-pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, runtime: &Handle) -> Queue {
+pub(super) fn spawn(
+    stream: Box<dyn ByteStream>,
+    client_id: String,
+    limits: Option<ResponseLimits>,
+    runtime: &Handle,
+) -> Queue {
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let (end, ended) = watch::channel(None);
+    let received_bytes = Arc::<AtomicUsize>::default();
     let exchange = ClientTask {
         stream,
         is_established: false,
@@ -100,9 +114,12 @@ pub(super) fn spawn(stream: Box<dyn ByteStream>, client_id: String, runtime: &Ha
         unanswered: VecDeque::new(),
         incoming: BytesMut::new(),
         has_received: false,
+        received_bytes: Arc::clone(&received_bytes),
+        limits,
+        reservation: None,
     };
     runtime.spawn(rescuable(exchange.run(end)));
-    Queue { requests, ended }
+    Queue { requests, ended, received_bytes }
 }
 
 /// The connection's task.
@@ -120,6 +137,10 @@ struct ClientTask {
     unanswered: VecDeque<InFlightRequest>,
     incoming: BytesMut,
     has_received: bool,
+    received_bytes: Arc<AtomicUsize>,
+    limits: Option<ResponseLimits>,
+    /// The share of the limits that the incomplete response has.
+    reservation: Option<OwnedSemaphorePermit>,
 }
 
 impl ClientTask {
@@ -231,7 +252,10 @@ impl ClientTask {
             self.incoming.reserve(limit);
             match self.stream.poll_read(context, &mut self.incoming, limit) {
                 Poll::Ready(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
-                Poll::Ready(Ok(_)) => received = true,
+                Poll::Ready(Ok(count)) => {
+                    self.received_bytes.fetch_add(count, Ordering::Relaxed);
+                    received = true;
+                }
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Pending => return Ok(received),
             }
@@ -257,13 +281,30 @@ impl ClientTask {
         }
     }
 
+    /// Checks the size of the frame at the front of the buffer against the limits.
+    fn admit(&mut self, size: usize) -> io::Result<()> {
+        let Some(limits) = self.limits.as_ref().filter(|_| self.reservation.is_none()) else { return Ok(()) };
+        let max = match self.unanswered.front().map(|request| request.api_key) {
+            None | Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => HANDSHAKE_BYTES_MAX,
+            Some(_) => limits.each_bytes,
+        };
+        let refusal = |reason: &str| io::Error::other(format!("a response of {size} bytes exceeds {reason}"));
+        let permits = u32::try_from(size).ok().filter(|_| size <= max);
+        let permits = permits.ok_or_else(|| refusal(&format!("the limit of {max}")))?;
+        let reservation = Arc::clone(&limits.arriving).try_acquire_many_owned(permits);
+        self.reservation = Some(reservation.map_err(|_| refusal("the memory that is left for this peer"))?);
+        Ok(())
+    }
+
     fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
         let Some(size) = self.frame_bytes()? else { return Ok(None) };
+        self.admit(size)?;
         if self.incoming.len() < size + 4 {
             return Ok(None);
         }
         self.incoming.advance(4);
         self.has_received = true;
+        self.reservation = None;
         Ok(Some(self.incoming.split_to(size).freeze()))
     }
 
