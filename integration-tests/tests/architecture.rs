@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 42] = [
+const ALLOWED: [(&str, &[&str]); 43] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -36,6 +36,8 @@ const ALLOWED: [(&str, &[&str]); 42] = [
     ("http", &["network", "seams", "security", "tls"]),
     ("bucket", &["config", "http", "network", "seams", "security"]),
     ("tiering", &["model", "protocol", "config", "metadata", "log", "replication", "bucket", "seams"]),
+    // The binary passes in the encryption and the logins of `client`.
+    ("mirroring", &["model", "protocol", "config", "metadata", "log", "replication", "network", "security", "seams"]),
     ("oauth", &["http", "network", "seams", "security", "tls"]),
     ("kerberos", &["java-regex", "seams", "security"]),
     // Tries what it has written with the code of nodes and clients.
@@ -127,6 +129,7 @@ const ALLOWED: [(&str, &[&str]); 42] = [
             "metadata",
             "quorum",
             "tiering",
+            "mirroring",
         ],
     ),
     // These replace external crates, and are just as independent of ours.
@@ -140,7 +143,8 @@ const ALLOWED: [(&str, &[&str]); 42] = [
 ];
 
 /// Everything except the quorum's store, which `dohle` passes in.
-const BELOW_BROKER: [&str; 22] = [
+const BELOW_BROKER: [&str; 23] = [
+    "mirroring",
     "bucket",
     "tiering",
     "oauth",
@@ -167,7 +171,8 @@ const BELOW_BROKER: [&str; 22] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and
 /// asks clusters for their state.
-const BELOW_CLI: [&str; 16] = [
+const BELOW_CLI: [&str; 17] = [
+    "mirroring",
     "bucket",
     "kerberos",
     "seams",

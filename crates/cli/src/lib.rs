@@ -19,6 +19,7 @@ mod log_levels;
 mod log_queue;
 mod logging;
 mod machine;
+mod mirror_security;
 mod monitoring;
 mod process_metrics;
 mod restore;
@@ -80,6 +81,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::Rebalance(options) => Ok(dohle_tools::rebalance(options)),
         Command::Drain(options) => Ok(dohle_tools::drain(options)),
         Command::DeadLetters(options) => Ok(dohle_tools::dead_letters(options)),
+        Command::Mirror(options) => Ok(dohle_tools::mirror(options)),
         Command::Console(options) => console::run(options),
         Command::Certificates(options) => {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())

@@ -23,7 +23,7 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 22] = [
+const CRATES: [&str; 23] = [
     "dohle",
     "dohle_broker",
     "dohle_bucket",
@@ -33,6 +33,7 @@ const CRATES: [&str; 22] = [
     "dohle_group_coordinator",
     "dohle_kerberos",
     "dohle_log",
+    "dohle_mirroring",
     "dohle_network",
     "dohle_oauth",
     "dohle_quorum",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dohle_broker::{Listen, UnusableStores};
 use dohle_config::{ConfigSource, Listener, ServerConfig};
+use dohle_mirroring::SourceSecurity;
 use dohle_network::tcp::{Tcp, TcpAcceptor, TcpOptions};
 use dohle_network::{Acceptor, ByteStream, Connect, look_up};
 use dohle_seams::{Environment, OffloadExt};
@@ -13,6 +14,7 @@ use dohle_tls::TlsAcceptor;
 use futures_util::future::BoxFuture;
 
 use crate::machine;
+use crate::mirror_security::SecretLoader;
 use crate::tls_stores::TlsStores;
 
 /// Opens listeners with the socket options of a node.
@@ -22,6 +24,7 @@ pub(crate) struct TcpNetwork {
     connections_max: Option<usize>,
     environment: Environment,
     stores: Arc<TlsStores>,
+    mirror_secrets: Arc<dyn SourceSecurity>,
 }
 
 impl TcpNetwork {
@@ -40,7 +43,13 @@ impl TcpNetwork {
             send_buffer_bytes: chosen("socket.send.buffer.bytes", config.socket_send_buffer_bytes),
         };
         let connections_max = open_files_max.map(|files| usize::try_from(connections_max(files)).unwrap_or(usize::MAX));
-        Self { options, connections_max, environment: environment.clone(), stores: TlsStores::new(config, environment) }
+        Self {
+            options,
+            connections_max,
+            environment: environment.clone(),
+            stores: TlsStores::new(config, environment),
+            mirror_secrets: Arc::new(SecretLoader::new(config, environment)),
+        }
     }
 
     /// Binds all addresses to the same port. Skips addresses that this system does not have, unless there is no other.
@@ -149,6 +158,10 @@ impl Listen for TcpNetwork {
 
     fn use_stores(&self, config: Arc<ServerConfig>) -> BoxFuture<'_, ()> {
         Box::pin(self.stores.follow(config))
+    }
+
+    fn source_security(&self) -> Arc<dyn SourceSecurity> {
+        Arc::clone(&self.mirror_secrets)
     }
 
     fn connections_max(&self) -> Option<usize> {

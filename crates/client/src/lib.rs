@@ -28,6 +28,7 @@ mod scatter;
 mod scripted_broker;
 mod security;
 mod share_consumer;
+mod stream_security;
 #[cfg(test)]
 mod tests;
 mod tls_properties;
@@ -49,3 +50,4 @@ pub use periods::duration_ms;
 pub use producer::{Delivery, ProduceError, Producer, ProducerRecord, RecordMetadata, produce_record};
 pub use properties::{Properties, PropertyError};
 pub use share_consumer::{AcknowledgeType, AcquiredRecord, ShareConsumer};
+pub use stream_security::StreamSecurity;

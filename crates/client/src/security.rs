@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 
+use dohle_config::ReferenceSource;
 use dohle_network::ByteStream;
 use dohle_tls::ClientTls;
 
@@ -46,10 +47,19 @@ impl Security {
     /// # Errors
     /// If a property or a store cannot be used, or needs something that this release does not support.
     pub(crate) fn new(properties: &Properties, report: fn(&str)) -> Result<Self, PropertyError> {
+        Self::on(&Machine, properties, report)
+    }
+
+    /// Like [`new`](Self::new), with the `KAFKA_OPTS` of this `machine`.
+    pub(crate) fn on(
+        machine: &dyn ReferenceSource,
+        properties: &Properties,
+        report: fn(&str),
+    ) -> Result<Self, PropertyError> {
         let (has_tls, has_login) = protocol(properties)?;
         // The account first: mistakes in it are found without reading a store.
-        let login = has_login.then(|| Login::new(properties, &Machine)).transpose()?;
-        let tls = has_tls.then(|| tls_properties::client(properties, &Machine, &report)).transpose()?;
+        let login = has_login.then(|| Login::new(properties, machine)).transpose()?;
+        let tls = has_tls.then(|| tls_properties::client(properties, machine, &report)).transpose()?;
         Ok(Self { tls, login, has_keys: tls_properties::has_keys(properties) })
     }
 

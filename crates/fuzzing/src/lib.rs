@@ -14,6 +14,7 @@ pub mod group_metadata;
 pub mod kraft_responses;
 pub mod log_opening;
 pub mod logins;
+pub mod mirror_responses;
 pub mod mutation;
 pub mod produce_view;
 pub mod record_batches;
@@ -38,7 +39,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "frames", run: frames::run, seeds: frames::seeds, cost: 8 },
     Target { name: "requests", run: requests::run, seeds: requests::seeds, cost: 1 },
     Target { name: "produce_view", run: produce_view::run, seeds: produce_view::seeds, cost: 1 },
@@ -56,4 +57,5 @@ pub const TARGETS: [Target; 17] = [
     Target { name: "streams_heartbeat", run: streams_heartbeat::run, seeds: streams_heartbeat::seeds, cost: 15 },
     Target { name: "kraft_responses", run: kraft_responses::run, seeds: kraft_responses::seeds, cost: 30 },
     Target { name: "bucket_objects", run: bucket_objects::run, seeds: bucket_objects::seeds, cost: 4 },
+    Target { name: "mirror_responses", run: mirror_responses::run, seeds: mirror_responses::seeds, cost: 4 },
 ];

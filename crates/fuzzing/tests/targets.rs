@@ -109,4 +109,5 @@ tests! {
     streams_heartbeat
     kraft_responses
     bucket_objects
+    mirror_responses
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::{Listener, ServerConfig};
+use dohle_mirroring::{Plaintext, SourceSecurity};
 use dohle_network::{Acceptor, Connect};
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -49,6 +50,11 @@ pub trait Listen: Connect + Debug {
     fn use_stores(&self, config: Arc<ServerConfig>) -> BoxFuture<'_, ()> {
         let _ = config;
         Box::pin(async {})
+    }
+
+    /// How mirrors encrypt their connections, and log in at their sources.
+    fn source_security(&self) -> Arc<dyn SourceSecurity> {
+        Arc::new(Plaintext)
     }
 
     /// Returns how many connections the system can handle on all listeners together, or `None` if unknown.
