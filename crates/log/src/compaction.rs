@@ -403,7 +403,10 @@ impl Compaction {
                 }
                 let batch = checked_batch(segment, &mut walk, &header)?;
                 let damaged = |error: BatchError| damaged(segment, header.base_offset, &error.to_string());
-                let retained = if header.is_control() {
+                let retained = if header.is_producer_reset() {
+                    // A new follower would otherwise remember the producers before it.
+                    Ok(RetainedRecords::All)
+                } else if header.is_control() {
                     let ended = transactions.end(&header);
                     if let EndedTransaction { has_batches: true, aborted: Some(aborted) } = ended {
                         writer.add_aborted(aborted);

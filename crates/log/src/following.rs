@@ -184,6 +184,8 @@ impl PartitionLog {
             if header.has_producer_id() {
                 let marker = header.is_control().then(|| TransactionMarker::decode(batch)).flatten();
                 aborted.extend(self.producers.update(header, marker).aborted);
+            } else if header.is_producer_reset() {
+                *self.producers = ProducerStates::default();
             }
             positions.push(position);
         }

@@ -32,6 +32,7 @@ mod partition_metadata;
 mod producer_account;
 mod producer_budget;
 mod producer_recovery;
+mod producer_reset;
 mod producer_snapshot;
 mod producer_state;
 mod remote;

@@ -174,6 +174,8 @@ fn replay(
             if let Some(account) = &mut account {
                 account.limit_replay(producers);
             }
+        } else if header.is_producer_reset() {
+            *producers = ProducerStates::default();
         }
     })?;
     if segment.lacks_transactions() {

@@ -9,6 +9,7 @@ use dohle_security::Acls;
 use crate::accounts::Accounts;
 use crate::config_resource::ConfigResource;
 use crate::image::Image;
+use crate::mirrors::Mirrors;
 
 /// The keys of everything that a change touched. The images before and after show the details. A
 /// touched item may be unchanged.
@@ -26,6 +27,7 @@ pub struct ChangedKeys {
     pub(crate) acls: bool,
     pub(crate) accounts: bool,
     pub(crate) dohle_state: bool,
+    pub(crate) mirrors: bool,
 }
 
 impl ChangedKeys {
@@ -88,6 +90,12 @@ impl ChangedKeys {
         self.accounts
     }
 
+    /// Whether mirrors, the states of their topics or the failures of their partitions have changed.
+    #[must_use]
+    pub fn mirrors(&self) -> bool {
+        self.mirrors
+    }
+
     /// Whether nothing was touched.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -105,6 +113,7 @@ impl ChangedKeys {
             acls: image.acls != Acls::default(),
             accounts: image.accounts != Accounts::default(),
             dohle_state: image.dohle_state != Arc::default(),
+            mirrors: image.mirrors != Mirrors::default(),
             ..Self::default()
         };
         for resource in image.configs.keys() {
@@ -132,6 +141,7 @@ impl ChangedKeys {
             acls,
             accounts,
             dohle_state,
+            mirrors,
         } = other;
         self.topics.extend(topics);
         self.topic_configs.extend(topic_configs);
@@ -145,6 +155,7 @@ impl ChangedKeys {
         self.acls |= acls;
         self.accounts |= accounts;
         self.dohle_state |= dohle_state;
+        self.mirrors |= mirrors;
     }
 }
 

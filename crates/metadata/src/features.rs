@@ -56,6 +56,9 @@ const TRANSACTION_VERSION_2_BY_DEFAULT_FROM: i16 = 24;
 /// cluster does not have it, unless it is formatted with it.
 pub const DOHLE_VERSION: &str = "dohle.version";
 
+/// The level of `dohle.version` from which a cluster can have mirrors and read-only topics.
+pub const MIRRORS_FROM: i16 = 2;
+
 /// The level of `metadata.version` from which log directories can be cordoned.
 const CORDONED_DIRECTORIES_FROM: i16 = 30;
 
@@ -100,7 +103,7 @@ impl FeatureRange {
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
 pub const SUPPORTED: [(&str, FeatureRange); 8] = [
     (METADATA_VERSION, metadata_versions::RANGE),
-    (DOHLE_VERSION, FeatureRange { min: 0, max: 1 }),
+    (DOHLE_VERSION, FeatureRange { min: 0, max: MIRRORS_FROM }),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
     (KRAFT_VERSION, FeatureRange { min: 0, max: 1 }),
@@ -167,6 +170,12 @@ pub fn has_upgraded_quorum(image: &Image) -> bool {
 #[must_use]
 pub fn has_dohle_state(image: &Image) -> bool {
     image.feature_level(DOHLE_VERSION).is_some()
+}
+
+/// Whether the metadata may have mirrors and read-only topics.
+#[must_use]
+pub fn has_mirrors(image: &Image) -> bool {
+    image.feature_level(DOHLE_VERSION) >= Some(MIRRORS_FROM)
 }
 
 /// Whether share groups are enabled (KIP-932).

@@ -12,6 +12,7 @@ use crate::broker_image::BrokerImage;
 use crate::config_resource::ConfigResource;
 use crate::controller_image::ControllerImage;
 use crate::dohle_state::DohleState;
+use crate::mirrors::Mirrors;
 use crate::topic_image::{PartitionImage, TopicImage};
 
 /// A cluster's metadata as of one entry of the metadata log. Clones share their data and are nearly free. Only
@@ -30,6 +31,7 @@ pub struct Image {
     pub(crate) acls: Acls,
     pub(crate) accounts: Accounts,
     pub(crate) dohle_state: Arc<DohleState>,
+    pub(crate) mirrors: Mirrors,
     pub(crate) next_producer_id: i64,
     pub(crate) next_broker_epoch: i64,
 }
@@ -49,6 +51,7 @@ impl Default for Image {
             acls: Acls::default(),
             accounts: Accounts::default(),
             dohle_state: Arc::default(),
+            mirrors: Mirrors::default(),
             next_producer_id: 0,
             next_broker_epoch: 0,
         }

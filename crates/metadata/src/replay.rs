@@ -95,6 +95,7 @@ impl Replay {
             MetadataRecord::Config(record) => self.set_config(record),
             MetadataRecord::FeatureLevel(record) => self.set_feature_level(record),
             MetadataRecord::DohleState(record) => self.change_dohle_state(record),
+            MetadataRecord::Mirror(record) => self.change_mirrors(record),
             MetadataRecord::ProducerIds(record) => self.give_producer_ids(record),
             // The first has no content. The second concerns a ZooKeeper migration, which every
             // KRaft cluster has behind it.
@@ -269,6 +270,7 @@ impl Replay {
         };
         self.to.topic_names.remove_mut(&id);
         self.to.topics.remove_mut(&name);
+        self.end_mirror_topic(id);
         if can_collide(&name) {
             let key = colliding_name(&name);
             let mut names = self.to.colliding_names.get(&key).cloned().unwrap_or_default();
@@ -287,7 +289,7 @@ impl Replay {
     }
 
     /// Returns the partitions of a topic for modification.
-    fn partitions_of(
+    pub(crate) fn partitions_of(
         &mut self,
         id: TopicId,
     ) -> Result<&mut RedBlackTreeMapSync<PartitionIndex, PartitionImage>, ReplayError> {

@@ -23,7 +23,7 @@ pub enum ReplayError {
         level: i16,
     },
     /// Dohle's own record is in a cluster whose nodes may not know it.
-    #[error("metadata record DohleStateRecord needs dohle.version, which is not finalized")]
+    #[error("a metadata record of Dohle needs a level of dohle.version that is not finalized")]
     DohleVersion,
     /// The record contains configuration for an unsupported resource.
     #[error("configuration of a resource of type {resource_type} named '{name}' is not supported")]

@@ -47,6 +47,7 @@ impl Image {
                 })
             }));
         }
+        records.extend(self.mirrors.to_records());
         self.access_records(&mut records);
         if self.next_producer_id > 0 {
             records.push(

@@ -14,6 +14,7 @@ mod lz4_reader;
 #[cfg(test)]
 mod message_checks;
 pub mod messages;
+pub mod mirrors;
 mod node_endpoint;
 mod out_of_sync_cause;
 pub mod produce;

@@ -8,6 +8,8 @@ use crate::record_batch::{BatchBuilder, BatchHeader, records};
 const VERSION: i16 = 0;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
+/// The type of the control record with which a mirror ends. Kafka does not have it.
+pub const PRODUCER_RESET: i16 = 10000;
 
 /// The end of a producer's transaction in a partition, written by the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,24 @@ impl TransactionMarker {
         };
         let (_, epoch) = record.value.as_deref()?.split_first_chunk::<2>()?;
         Some(Self { is_commit, coordinator_epoch: i32::from_be_bytes(*epoch.first_chunk()?) })
+    }
+}
+
+/// Builds the control batch after which a partition knows no producers. `timestamp` is in milliseconds.
+#[must_use]
+pub fn encode_producer_reset(timestamp: i64) -> Bytes {
+    let key = [VERSION.to_be_bytes(), PRODUCER_RESET.to_be_bytes()].concat();
+    let mut batch = BatchBuilder::default().control();
+    // As long as the value of a marker, for clients that decode every control record as one.
+    batch.record(timestamp, Some(&key), Some(&[0; 6]), &[]);
+    batch.build()
+}
+
+impl BatchHeader {
+    /// Whether this batch of a topic clears the producer state. All other control batches of topics have a producer.
+    #[must_use]
+    pub fn is_producer_reset(&self) -> bool {
+        self.is_control() && !self.has_producer_id()
     }
 }
 

@@ -11,6 +11,8 @@ use dohle_protocol::ErrorCode;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
+use crate::record_source::ReadOnly;
+
 /// Why a partition did not accept or commit a batch.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProduceError {
@@ -44,6 +46,9 @@ pub enum ProduceError {
     /// again.
     #[error("{0}")]
     NoSpace(Arc<str>),
+    /// The topic admits no producers.
+    #[error(transparent)]
+    ReadOnly(ReadOnly),
 }
 
 impl ProduceError {
@@ -52,6 +57,7 @@ impl ProduceError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Append(error) => error.error_code(),
+            Self::ReadOnly(reason) => reason.error_code(),
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } | Self::NoSpace(_) => ErrorCode::NotEnoughReplicas,
             Self::TimedOut { .. } => ErrorCode::RequestTimedOut,

@@ -131,6 +131,7 @@ impl Partition {
         let standing = self.role.read().leader().map(|state| {
             let is_outdated = |append: &mut PendingAppend| append.only_in.is_some_and(|epoch| !state.includes(epoch));
             pending.extract_if(.., is_outdated).for_each(|append| append.refuse(ProduceError::NotLeader));
+            state.refuse_unwanted(&mut pending);
             let required = state.effective_min_insync_replicas();
             (state.leading_since(), state.leader_epoch(), state.isr().len(), required)
         });

@@ -277,7 +277,9 @@ impl Partition {
         } else {
             follower.lease.after(round)
         };
-        !has_gap || is_empty || follower.lease.is_valid()
+        // A leader compacts only committed records. Later ones have gaps if it is a mirror, and has checked them.
+        let is_uncommitted = follower.followed.was_in_sync && fetched.bounds.high_watermark <= end;
+        !has_gap || is_empty || is_uncommitted || follower.lease.is_valid()
     }
 
     pub(crate) fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {

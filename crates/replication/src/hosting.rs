@@ -17,6 +17,7 @@ use std::time::Duration;
 use dohle_config::TopicConfig;
 use dohle_metadata::features::RETAINS_DELETES;
 use dohle_metadata::founding::Founding;
+use dohle_metadata::mirrors::MirrorTopic;
 use dohle_metadata::{Delta, Image, PartitionImage, TopicImage};
 use dohle_model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use futures_util::future::BoxFuture;
@@ -27,6 +28,7 @@ use tokio::time::timeout;
 use crate::current_directory::position_of;
 use crate::log_opening::Placement;
 use crate::partition::{CloseReason, Partition};
+use crate::record_source::{MirrorLeadership, RecordSource};
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.
@@ -240,7 +242,9 @@ impl ReplicaManager {
     }
 
     fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
-        self.resolve_topic_config(&image.topic_overrides(&topic.name))
+        let config = self.resolve_topic_config(&image.topic_overrides(&topic.name));
+        let follows_log_start = image.mirrors().topic(topic.id).is_some_and(MirrorTopic::follows_log_start);
+        if follows_log_start { TopicConfig { retention_ms: -1, retention_bytes: -1, ..config } } else { config }
     }
 
     /// Must come before any partition gets the settings of `image`.
@@ -401,6 +405,8 @@ impl ReplicaManager {
             metadata_offset: image.metadata_offset(),
             leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
             awaited_founding: image.awaits_first_election(partition).then(|| image.founding()).flatten(),
+            source: RecordSource::of(image.mirrors(), topic.id),
+            mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),
         })
     }
 

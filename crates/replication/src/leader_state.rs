@@ -11,6 +11,8 @@ use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::record_source::{MirrorLeadership, RecordSource};
+
 /// The state of a follower that its fetch reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
@@ -179,6 +181,9 @@ pub struct LeaderState {
     /// The end of the log when this epoch began. A follower that has not reached it may lack records that were
     /// committed earlier.
     epoch_start: Offset,
+    pub(crate) source: RecordSource,
+    /// `None` unless the topic is or was mirrored.
+    pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
 
 /// The parameters of a new leader epoch.
@@ -218,6 +223,8 @@ impl LeaderState {
             followers: followers.map(|id| Follower::new(*id, isr.contains(id).then_some(now))).collect(),
             min_insync_replicas,
             epoch_start: Offset(0),
+            source: RecordSource::Producers,
+            mirror: None,
         }
     }
 
@@ -227,6 +234,11 @@ impl LeaderState {
         if self.leader_epoch.0 <= before.leader_epoch.0.saturating_add(1) {
             self.leading_since = before.leading_since;
             self.began_at = before.began_at;
+        }
+        if let (Some(mirror), Some(before)) = (&mut self.mirror, &before.mirror)
+            && mirror.base_epoch == before.base_epoch
+        {
+            mirror.aborted_transactions += before.aborted_transactions;
         }
     }
 
@@ -515,7 +527,8 @@ impl LeaderState {
     /// because too few replicas are in sync or one of them has not fetched in this epoch.
     #[must_use]
     pub fn high_watermark(&self, log_end_offset: Offset) -> Option<Offset> {
-        if !self.has_enough_insync_replicas() {
+        if !self.has_enough_insync_replicas() || self.mirror.as_ref().is_some_and(|mirror| mirror.holds_high_watermark)
+        {
             return None;
         }
         let is_proposed = |id: &BrokerId| {

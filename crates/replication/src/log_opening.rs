@@ -15,6 +15,7 @@ use dohle_seams::{Fault, OffloadExt, RandomnessExt};
 use crate::current_directory::ChosenDirectory;
 use crate::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
+use crate::record_source::{MirrorLeadership, RecordSource};
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// A partition to host.
@@ -32,6 +33,9 @@ pub(crate) struct Placement {
     pub(crate) leader_retains_deletes: bool,
     /// The rebuilt founding, while the partition awaits its first election in it.
     pub(crate) awaited_founding: Option<Founding>,
+    /// These two change only together with the leader epoch.
+    pub(crate) source: RecordSource,
+    pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
 
 impl Placement {

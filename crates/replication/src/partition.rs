@@ -32,6 +32,7 @@ use crate::flushing::Flushes;
 use crate::following::{FollowedLeader, FollowerState};
 use crate::hosted_directory::HostedDirectory;
 use crate::leader_state::LeaderState;
+use crate::record_source::RecordSource;
 use crate::replica_fetcher::LogChanges;
 use crate::traffic::TopicTraffic;
 
@@ -392,8 +393,8 @@ impl Partition {
         }
     }
 
-    /// Starts leading in the epoch of `state`. The epoch is recorded in the epoch file even before any data is
-    /// appended. A closed partition stays closed.
+    /// Starts leading in the epoch of `state`. Except in a mirror, the epoch is recorded in the epoch file even before
+    /// any data is appended. A closed partition stays closed.
     pub fn become_leader(&self, mut state: LeaderState) {
         if self.is_closed() {
             // A disk that hangs may keep the log locked for ever.
@@ -420,9 +421,12 @@ impl Partition {
 
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
     pub(crate) fn begin_epoch(&self, log: &mut PartitionLog, state: &mut LeaderState) {
+        self.begin_mirror_epoch(log, state);
         let end = self.reader.log_end_offset();
         state.begin_at(end);
-        log.assign_leader_epoch(state.leader_epoch(), end);
+        if state.source != RecordSource::Mirror {
+            log.assign_leader_epoch(state.leader_epoch(), end);
+        }
         self.reader.confirm();
     }
 
@@ -539,15 +543,20 @@ impl Partition {
     /// The largest leader epoch up to `epoch`, and the offset at which it ends (KIP-101). `None` if that is unknown.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        self.reader.end_offset_for_epoch(epoch)
+        self.reader.end_offset_for_epoch(epoch).or_else(|| {
+            // The own epoch of a mirror counts as beginning at the end of the log, which may have grown just now.
+            self.mirror_epoch().filter(|own| epoch <= *own)?;
+            let (end, latest) = (self.reader.log_end_offset(), self.reader.latest_epoch());
+            self.reader.end_offset_for_epoch(epoch).or(Some((latest.unwrap_or(epoch), end)))
+        })
     }
 
     /// Whether the high watermark has yet to reach the records of the leaders before `leader_epoch`. Until then, it may
     /// be lower than one that clients have seen (KIP-207).
     #[must_use]
     pub fn is_high_watermark_behind(&self, leader_epoch: LeaderEpoch) -> bool {
-        let epoch_start = self.reader().end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1));
-        epoch_start.is_some_and(|(_, start)| self.high_watermark() < start)
+        let logged = || Some(self.reader().end_offset_for_epoch(LeaderEpoch(leader_epoch.0 - 1))?.1);
+        self.mirror_epoch_start().or_else(logged).is_some_and(|start| self.high_watermark() < start)
     }
 
     /// Handles an error of [`Self::reader`]: logs which file cannot be read, and takes the log directory offline if the

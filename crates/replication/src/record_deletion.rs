@@ -5,6 +5,7 @@ use dohle_protocol::ErrorCode;
 
 use crate::leader_state::LeaderState;
 use crate::partition::{Partition, PartitionError};
+use crate::record_source::ReadOnly;
 
 /// Why records cannot be deleted.
 #[derive(Debug, thiserror::Error)]
@@ -12,6 +13,9 @@ pub enum DeleteRecordsError {
     /// The topic's only cleanup policy is compaction, which removes records by key.
     #[error("records of a topic with cleanup.policy=compact cannot be deleted by offset")]
     CompactedOnly,
+    /// The topic is a mirror, or is read-only for a cut-over.
+    #[error(transparent)]
+    ReadOnly(ReadOnly),
     /// The offset is negative or above the high watermark.
     #[error("offset {requested} is not between 0 and the high watermark {high_watermark}")]
     OutOfRange {
@@ -31,6 +35,7 @@ impl DeleteRecordsError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::CompactedOnly => ErrorCode::PolicyViolation,
+            Self::ReadOnly(reason) => reason.error_code(),
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::Partition(error) => error.error_code(),
         }
@@ -46,6 +51,9 @@ impl Partition {
     /// See [`DeleteRecordsError`].
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, DeleteRecordsError> {
         self.check_leadership(None)?;
+        if let Some(reason) = self.role.read().leader().and_then(LeaderState::read_only) {
+            return Err(DeleteRecordsError::ReadOnly(reason));
+        }
         let policy = self.config().cleanup_policy;
         if policy.compact && !policy.delete {
             return Err(DeleteRecordsError::CompactedOnly);

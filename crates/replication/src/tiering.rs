@@ -51,7 +51,10 @@ impl Partition {
                 _ => return Ok(()),
             };
             if let Some(remote) = remote {
-                self.continue_after(log, remote, Some(epoch))?;
+                // Mirrored transactions end with the markers of the source, or with the reset of the producers.
+                let last_epoch = remote.epochs.iter().rfind(|(_, start)| *start < remote.offset).map(|it| it.0);
+                let is_mirrored = state.mirror.as_ref().is_some_and(|mirror| last_epoch < Some(mirror.base_epoch));
+                self.continue_after(log, remote, Some(epoch).filter(|_| !is_mirrored))?;
             }
             self.begin_epoch(log, &mut state);
             let mut role = self.role.write();

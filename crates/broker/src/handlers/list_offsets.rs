@@ -241,7 +241,10 @@ fn lookup(
         }
         LATEST => {
             check_progress(partition, leader_epoch, version, asker)?;
-            return Ok(TimestampAndOffset { offset: Some(end), timestamp: -1, leader_epoch: Some(leader_epoch) });
+            // The next records of a mirror have an epoch of its source.
+            let leader_epoch =
+                if partition.mirror_epoch().is_some() { at(end).leader_epoch } else { Some(leader_epoch) };
+            return Ok(TimestampAndOffset { offset: Some(end), timestamp: -1, leader_epoch });
         }
         MAX_TIMESTAMP => reader.max_timestamp(end).map_err(failed)?,
         timestamp => reader.offset_for_timestamp(timestamp, end).map_err(failed)?,

@@ -347,7 +347,9 @@ fn not_appended(error: &ProduceError, partition: &Partition, version: i16) -> Pa
             PartitionOutcome { error_code: code.code(), ..appended_outcome(appended) }
         }
         ProduceError::NotEnoughReplicas { .. } => with_log_start(failed, partition),
-        ProduceError::NoSpace(message) => PartitionOutcome { error_message: Some(message.to_string()), ..failed },
+        ProduceError::NoSpace(_) | ProduceError::ReadOnly(_) => {
+            PartitionOutcome { error_message: Some(error.to_string()), ..failed }
+        }
         ProduceError::Append(error) => match **error {
             AppendError::Producer(_) => with_log_start(failed, partition),
             AppendError::Storage(_) => failed,

@@ -9,13 +9,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::OpenMode;
 
 use crate::folder::Folder;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::PartitionLog;
+use crate::producer_reset::{abort_markers, placed};
 use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
 use crate::{checkpoint, producer_recovery, producer_snapshot};
@@ -75,19 +74,6 @@ pub(crate) fn write_start(folder: &Folder, start: Offset) -> io::Result<()> {
         .replace_file(&folder.path.join(START_FILE), &checkpoint::encode(&[start.to_string(), start.to_string()]))
 }
 
-/// The batches that abort all open transactions, from `offset` on.
-fn abort_markers(producers: &ProducerStates, offset: Offset, epoch: LeaderEpoch, now_ms: i64) -> Vec<u8> {
-    let mut batches = Vec::new();
-    let open = producers.list().into_iter().filter(|producer| producer.transaction_start.is_some());
-    for (offset, producer) in (offset.0..).zip(open) {
-        let marker = TransactionMarker { is_commit: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
-        let batch = marker.encode(producer.producer_id.0, producer.producer_epoch.0, now_ms);
-        batches.extend(BatchHeader::decode(&batch).expect("a marker is a batch").patched_prefix(offset, epoch.0));
-        batches.extend(&batch[BatchHeader::PREFIX_BYTES..]);
-    }
-    batches
-}
-
 impl PartitionLog {
     /// Records that the log may begin before its first segment from now on, unless it is unconfirmed. Blocks.
     ///
@@ -124,7 +110,8 @@ impl PartitionLog {
     /// The disk's error, after which the log must be reopened, or that `state` is not valid.
     pub fn restart_after(&mut self, state: &LogState, aborting_in: Option<LeaderEpoch>, now_ms: i64) -> io::Result<()> {
         let (offset, producers) = (state.offset, state.producers().ok_or(io::ErrorKind::InvalidData)?);
-        let markers = aborting_in.map_or_else(Vec::new, |epoch| abort_markers(&producers, offset, epoch, now_ms));
+        let markers =
+            aborting_in.map_or_else(Vec::new, |epoch| placed(&abort_markers(&producers, now_ms), offset, epoch));
         self.remove_content()?;
         // An old segment must not reappear beside the new epochs.
         self.folder.sync()?;

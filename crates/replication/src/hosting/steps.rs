@@ -83,7 +83,7 @@ impl ReplicaManager {
             }
             Some(_) => {
                 self.replicate(partition, None);
-                partition.become_leader(LeaderState::new(&Leadership {
+                let mut state = LeaderState::new(&Leadership {
                     local: self.node_id(),
                     leader_epoch: image.leader_epoch,
                     partition_epoch: image.partition_epoch,
@@ -91,7 +91,13 @@ impl ReplicaManager {
                     isr: &image.isr,
                     min_insync_replicas: placement.config.min_insync_replicas,
                     now: Instant::now(),
-                }));
+                });
+                (state.source, state.mirror) = (placement.source, placement.mirror.clone());
+                partition.become_leader(state);
+                if placement.mirror.as_ref().is_some_and(|mirror| mirror.recovery.is_some()) {
+                    // The entries of the former log must not vouch for the records that are copied next.
+                    self.write_all_checkpoints(partition.directory());
+                }
             }
             None => {
                 self.replicate(partition, None);

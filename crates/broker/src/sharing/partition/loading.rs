@@ -145,6 +145,10 @@ impl SharePartition {
     /// an operator may have set the offset at any time.
     fn first_new_offset(&self, reached: Offset, delivered_in: Option<LeaderEpoch>) -> Option<Offset> {
         let reader = self.log.reader();
+        if let Some(start) = self.log.mirror_epoch_start() {
+            let known_end = if delivered_in.is_some() { start } else { reader.log_end_offset() };
+            return (reached > known_end).then_some(start);
+        }
         let end_of = |epoch| self.log.end_offset_for_epoch(epoch).map(|(_, end)| end);
         let inherited_end = (self.leading_since.0 > 0).then(|| end_of(LeaderEpoch(self.leading_since.0 - 1)))??;
         match delivered_in {

@@ -1,0 +1,356 @@
+//! The mirrors of a cluster, their topics, and the topics that are read-only for a cut-over. `MirrorRecord` changes
+//! them, from `dohle.version` 2 on. `docs/decisions/mirroring.md` has the design.
+
+use std::collections::BTreeMap;
+
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
+use dohle_protocol::records::metadata::mirror_record::{
+    ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry,
+};
+use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord};
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+
+use crate::features::has_mirrors;
+use crate::{Image, Replay, ReplayError};
+
+/// How far the leader epochs of a mirror topic begin ahead of those of its source. They are raised again once half of
+/// that distance is left.
+pub const EPOCH_DISTANCE: i32 = 100_000;
+
+/// A mirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorImage {
+    /// Its name.
+    pub name: String,
+    /// Whether new topics, ACLs and quotas follow. Each topic has a state of its own.
+    pub state: MirrorState,
+    /// Nothing is copied from a cluster with another id.
+    pub source_cluster_id: String,
+    /// Its settings, in which secrets are references to config providers.
+    pub configs: BTreeMap<String, String>,
+}
+
+impl MirrorImage {
+    /// The entry that creates or replaces it. One with the state 0 removes it.
+    #[must_use]
+    pub fn to_entry(&self) -> MirrorEntry {
+        let Self { name, state, source_cluster_id, configs } = self.clone();
+        let configs = configs.into_iter().map(|(name, value)| ConfigEntry { name, value }).collect();
+        MirrorEntry { name, state: state.code(), source_cluster_id, configs }
+    }
+}
+
+/// A topic that is or was mirrored. This outlasts the mirror, because a reversal and unclean leaders need it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorTopic {
+    /// Its mirror. Empty once that is deleted.
+    pub mirror_name: String,
+    /// Its state.
+    pub state: MirrorState,
+    /// When it was created, paused or resumed, or began to stop, in milliseconds since 1970.
+    pub changed_at_ms: i64,
+    /// The cluster of its records.
+    pub source_cluster_id: String,
+    /// Its id there. Zero if the source has no ids.
+    pub source_topic_id: TopicId,
+    /// Copied batches have lower leader epochs, and the mirrored partitions have at least this one.
+    pub base_epoch: LeaderEpoch,
+    /// It has all records that the source had at this time, or else the copy began then. Milliseconds since 1970.
+    pub complete_at_ms: i64,
+    /// Whether the first copy has reached the end of the source.
+    pub has_caught_up: bool,
+    /// Whether diverged partitions recover by themselves until it has caught up, as confirmed for a reversal.
+    pub may_truncate: bool,
+    /// Whether its own retention applies instead of the log start offsets of the source.
+    pub has_own_retention: bool,
+    /// The sum of the offsets at which the copied records end, once it is stopped. Otherwise -1.
+    pub mirrored_end_sum: i64,
+}
+
+impl MirrorTopic {
+    /// The entry that creates or replaces it.
+    #[must_use]
+    pub fn to_entry(&self, id: TopicId) -> TopicEntry {
+        TopicEntry {
+            topic_id: id.0,
+            mirror_name: self.mirror_name.clone(),
+            state: self.state.code(),
+            changed_at_ms: self.changed_at_ms,
+            source_cluster_id: self.source_cluster_id.clone(),
+            source_topic_id: self.source_topic_id.0,
+            base_epoch: self.base_epoch.0,
+            complete_at_ms: self.complete_at_ms,
+            has_caught_up: self.has_caught_up,
+            may_truncate: self.may_truncate,
+            has_own_retention: self.has_own_retention,
+            mirrored_end_sum: self.mirrored_end_sum,
+        }
+    }
+
+    fn from_entry(entry: &TopicEntry) -> Option<Self> {
+        Some(Self {
+            mirror_name: entry.mirror_name.clone(),
+            state: MirrorState::from_code(entry.state)?,
+            changed_at_ms: entry.changed_at_ms,
+            source_cluster_id: entry.source_cluster_id.clone(),
+            source_topic_id: TopicId(entry.source_topic_id),
+            base_epoch: LeaderEpoch(entry.base_epoch),
+            complete_at_ms: entry.complete_at_ms,
+            has_caught_up: entry.has_caught_up,
+            may_truncate: entry.may_truncate,
+            has_own_retention: entry.has_own_retention,
+            mirrored_end_sum: entry.mirrored_end_sum,
+        })
+    }
+
+    /// Whether only the log start offsets of the source delete its records.
+    #[must_use]
+    pub fn follows_log_start(&self) -> bool {
+        self.state.follows_source() && !self.has_own_retention
+    }
+}
+
+/// The last failure of a mirror partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorFailure {
+    /// Its cause.
+    pub cause: MirrorFailureCause,
+    /// Where the log ends after a recovery.
+    pub recovery_offset: Offset,
+    /// The epoch whose leader carries out the recovery. The partition is failed while there is none.
+    pub recovery_epoch: Option<LeaderEpoch>,
+    /// What has happened, as a sentence.
+    pub message: String,
+}
+
+impl MirrorFailure {
+    /// The entry that creates or replaces it. One with the cause 0 removes it.
+    #[must_use]
+    pub fn to_entry(&self, topic: TopicId, index: PartitionIndex) -> FailureEntry {
+        FailureEntry {
+            topic_id: topic.0,
+            partition_index: index.0,
+            cause: self.cause.code(),
+            recovery_offset: self.recovery_offset.0,
+            recovery_epoch: self.recovery_epoch.map_or(-1, |epoch| epoch.0),
+            message: self.message.clone(),
+        }
+    }
+}
+
+/// What `MirrorRecord`s have set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mirrors {
+    by_name: RedBlackTreeMapSync<String, MirrorImage>,
+    topics: RedBlackTreeMapSync<TopicId, MirrorTopic>,
+    failures: RedBlackTreeMapSync<(TopicId, PartitionIndex), MirrorFailure>,
+    copies: RedBlackTreeMapSync<String, RedBlackTreeSetSync<String>>,
+    read_only: RedBlackTreeSetSync<TopicId>,
+}
+
+impl Mirrors {
+    /// The mirrors, ordered by name.
+    pub fn all(&self) -> impl Iterator<Item = &MirrorImage> {
+        self.by_name.values()
+    }
+
+    /// Finds a mirror.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&MirrorImage> {
+        self.by_name.get(name)
+    }
+
+    /// The topics that are or were mirrored.
+    pub fn topics(&self) -> impl Iterator<Item = (TopicId, &MirrorTopic)> {
+        self.topics.iter().map(|(id, topic)| (*id, topic))
+    }
+
+    /// The topics of one mirror, in all states.
+    pub fn topics_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (TopicId, &'a MirrorTopic)> {
+        self.topics().filter(move |(_, topic)| topic.mirror_name == name)
+    }
+
+    /// Finds a topic that is or was mirrored.
+    #[must_use]
+    pub fn topic(&self, id: TopicId) -> Option<&MirrorTopic> {
+        self.topics.get(&id)
+    }
+
+    /// The last failures of a topic's partitions, including those with a recovery.
+    pub fn last_failures(&self, id: TopicId) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
+        let failures = self.failures.range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX)));
+        failures.map(|((_, index), failure)| (*index, failure))
+    }
+
+    /// The last failure of a partition, even if it has a recovery.
+    #[must_use]
+    pub fn last_failure(&self, id: TopicId, index: PartitionIndex) -> Option<&MirrorFailure> {
+        self.failures.get(&(id, index))
+    }
+
+    /// Why a partition is failed, if it is.
+    #[must_use]
+    pub fn failure(&self, id: TopicId, index: PartitionIndex) -> Option<&MirrorFailure> {
+        self.last_failure(id, index).filter(|failure| failure.recovery_epoch.is_none())
+    }
+
+    /// The keys of the ACLs, quotas and settings that a mirror has added, and so may remove.
+    pub fn copies(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.copies.get(name).into_iter().flatten().map(String::as_str)
+    }
+
+    /// Whether [`Self::copies`] has a key.
+    #[must_use]
+    pub fn has_copied(&self, name: &str, key: &str) -> bool {
+        self.copies.get(name).is_some_and(|keys| keys.contains(key))
+    }
+
+    /// The topics that an operator has made read-only.
+    pub fn read_only_topics(&self) -> impl Iterator<Item = TopicId> {
+        self.read_only.iter().copied()
+    }
+
+    /// Whether an operator has made a topic read-only.
+    #[must_use]
+    pub fn is_read_only(&self, id: TopicId) -> bool {
+        self.read_only.contains(&id)
+    }
+
+    /// One record for each entry, so that none outgrows a batch.
+    pub(crate) fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let none = MirrorRecord::default;
+        let mirrors = self.all().map(move |it| MirrorRecord { mirrors: vec![it.to_entry()], ..none() });
+        let topics = self.topics().map(move |(id, it)| MirrorRecord { topics: vec![it.to_entry(id)], ..none() });
+        let failures = self.failures.iter().map(|((id, index), it)| it.to_entry(*id, *index));
+        let copies = self.copies.iter().flat_map(|(name, keys)| {
+            keys.iter().map(|key| CopyEntry { mirror_name: name.clone(), key: key.clone(), is_removed: false })
+        });
+        let read_only = self.read_only_topics().map(|id| ReadOnlyEntry { topic_id: id.0, is_read_only: true });
+        mirrors
+            .chain(topics)
+            .chain(failures.map(move |it| MirrorRecord { failures: vec![it], ..none() }))
+            .chain(copies.map(move |it| MirrorRecord { copies: vec![it], ..none() }))
+            .chain(read_only.map(move |it| MirrorRecord { read_only_topics: vec![it], ..none() }))
+            .map(MetadataRecord::from)
+    }
+
+    fn set_mirror(&mut self, entry: &MirrorEntry) -> Option<()> {
+        let MirrorEntry { name, state, source_cluster_id, configs } = entry.clone();
+        if state == 0 {
+            for (id, _) in self.clone().topics_of(&name) {
+                self.topics.get_mut(&id)?.mirror_name.clear();
+            }
+            self.copies.remove_mut(&name);
+            return self.by_name.remove_mut(&name).then_some(());
+        }
+        let (state, configs) = (MirrorState::from_code(state)?, configs.into_iter().map(|it| (it.name, it.value)));
+        if !self.copies.contains_key(&name) {
+            self.copies.insert_mut(name.clone(), RedBlackTreeSetSync::default());
+        }
+        self.by_name
+            .insert_mut(name.clone(), MirrorImage { name, state, source_cluster_id, configs: configs.collect() });
+        Some(())
+    }
+
+    fn set_failure(&mut self, entry: &FailureEntry) -> Option<()> {
+        let key = (TopicId(entry.topic_id), PartitionIndex(entry.partition_index));
+        self.topic(key.0)?;
+        if entry.cause == 0 {
+            self.failures.remove_mut(&key);
+            return Some(());
+        }
+        let failure = MirrorFailure {
+            cause: MirrorFailureCause::from_code(entry.cause)?,
+            recovery_offset: Offset(entry.recovery_offset),
+            recovery_epoch: (entry.recovery_epoch >= 0).then_some(LeaderEpoch(entry.recovery_epoch)),
+            message: entry.message.clone(),
+        };
+        self.failures.insert_mut(key, failure);
+        Some(())
+    }
+
+    fn remove_failures(&mut self, id: TopicId) {
+        for (index, _) in self.clone().last_failures(id) {
+            self.failures.remove_mut(&(id, index));
+        }
+    }
+}
+
+impl Image {
+    /// The mirrors and their topics.
+    #[must_use]
+    pub fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
+    }
+
+    /// The broker that copies the metadata and offsets of mirrors: the active one that has been registered longest, so
+    /// that a broker that returns does not take the work away.
+    #[must_use]
+    pub fn mirror_coordinator(&self) -> Option<BrokerId> {
+        self.brokers().filter(|broker| broker.is_active()).min_by_key(|broker| broker.epoch).map(|broker| broker.id)
+    }
+}
+
+impl Replay {
+    pub(crate) fn change_mirrors(&mut self, record: &MirrorRecord) -> Result<(), ReplayError> {
+        if !has_mirrors(&self.to) {
+            return Err(ReplayError::DohleVersion);
+        }
+        let impossible = |field| ReplayError::ImpossibleField { record: "MirrorRecord", field };
+        self.touched.mirrors = true;
+        for entry in &record.mirrors {
+            self.to.mirrors.set_mirror(entry).ok_or(impossible("Mirrors"))?;
+        }
+        for entry in &record.topics {
+            self.set_mirror_topic(entry).ok_or(impossible("Topics"))?;
+        }
+        for entry in &record.failures {
+            self.to.mirrors.set_failure(entry).ok_or(impossible("Failures"))?;
+        }
+        for CopyEntry { mirror_name, key, is_removed } in &record.copies {
+            let keys = self.to.mirrors.copies.get_mut(mirror_name).ok_or(impossible("Copies"))?;
+            *keys = if *is_removed { keys.remove(key) } else { keys.insert(key.clone()) };
+        }
+        for entry in &record.read_only_topics {
+            let id = self.to.topic_by_id(TopicId(entry.topic_id)).ok_or(impossible("ReadOnlyTopics"))?.id;
+            let ids = &mut self.to.mirrors.read_only;
+            *ids = if entry.is_read_only { ids.insert(id) } else { ids.remove(&id) };
+        }
+        record.raised_epochs.iter().try_for_each(|id| self.raise_leader_epochs(TopicId(*id)))
+    }
+
+    fn set_mirror_topic(&mut self, entry: &TopicEntry) -> Option<()> {
+        let (id, topic) = (TopicId(entry.topic_id), MirrorTopic::from_entry(entry)?);
+        let name = self.to.topic_by_id(id)?.name.clone();
+        if self.to.mirrors.topic(id).is_some_and(MirrorTopic::follows_log_start) != topic.follows_log_start() {
+            self.touched.topic_configs.insert(name);
+        }
+        if !topic.state.follows_source() {
+            self.to.mirrors.remove_failures(id);
+        }
+        self.to.mirrors.topics.insert_mut(id, topic);
+        Some(())
+    }
+
+    /// Begins a new epoch in the partitions with a leader, and brings those of a mirror up to its base epoch.
+    fn raise_leader_epochs(&mut self, id: TopicId) -> Result<(), ReplayError> {
+        let mirrored = self.to.mirrors.topic(id).filter(|topic| topic.state.follows_source());
+        let base = mirrored.map_or(0, |topic| topic.base_epoch.0);
+        let partitions = self.partitions_of(id)?;
+        for (index, before) in &partitions.clone() {
+            let mut partition = before.clone();
+            partition.leader_epoch.0 = before.leader_epoch.0.saturating_add(before.leader.is_some().into()).max(base);
+            partition.partition_epoch.0 = before.partition_epoch.0.wrapping_add(1);
+            partitions.insert_mut(*index, partition);
+        }
+        Ok(())
+    }
+
+    /// To be called when a topic is deleted.
+    pub(crate) fn end_mirror_topic(&mut self, id: TopicId) {
+        let mirrors = &mut self.to.mirrors;
+        mirrors.remove_failures(id);
+        self.touched.mirrors |= mirrors.topics.remove_mut(&id) | mirrors.read_only.remove_mut(&id);
+    }
+}

@@ -1,0 +1,175 @@
+//! Decides whether the log of a mirror agrees with that of its source, and which fetched batches may follow it. Nothing
+//! here has an effect.
+
+#[cfg(test)]
+mod tests;
+
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::mirrors::MirrorFailureCause;
+use dohle_protocol::record_batch::{BatchError, BatchHeader};
+use dohle_protocol::stored_batch::old_message_size;
+
+/// No real log gets this far, and sums of offsets below it cannot overflow.
+pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
+const EPOCHS_AT_ONCE: u32 = 256;
+
+/// Why a partition fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) cause: MirrorFailureCause,
+    pub(super) recovery_offset: Offset,
+    pub(super) message: String,
+}
+
+impl Failure {
+    pub(super) fn replaced(end: Offset) -> Self {
+        let message = format!(
+            "The source no longer has the same records before offset {end}, and uses their leader epoch again. It may \
+             have come back from a backup, or created the topic anew."
+        );
+        Self { cause: MirrorFailureCause::Replaced, recovery_offset: end, message }
+    }
+
+    pub(super) fn overtaken(end: Offset, start: Offset) -> Self {
+        let message = format!("The source has deleted the offsets {end} to {} before they were copied.", start.0 - 1);
+        Self { cause: MirrorFailureCause::Overtaken, recovery_offset: start, message }
+    }
+
+    pub(super) fn compacted(end: Offset) -> Self {
+        let message = format!(
+            "The source has compacted records after offset {end} while the mirror was behind for longer than \
+             delete.retention.ms. Tombstones or transaction markers may be missing."
+        );
+        Self { cause: MirrorFailureCause::Compacted, recovery_offset: Offset(0), message }
+    }
+
+    pub(super) fn old_format(end: Offset, behind: Offset) -> Self {
+        let message =
+            format!("The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store.");
+        Self { cause: MirrorFailureCause::OldFormat, recovery_offset: behind, message }
+    }
+}
+
+/// The end of a mirror's log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogEnd {
+    pub(super) offset: Offset,
+    /// The leader epoch of the last record, even if that is deleted.
+    pub(super) epoch: Option<LeaderEpoch>,
+    pub(super) batch: Option<BatchHeader>,
+    /// The log cannot be truncated below this offset, see `Partition::truncation_limit`.
+    pub(super) truncation_limit: Offset,
+    /// Its log start offset, if it keeps records for longer than its source.
+    pub(super) own_start: Option<Offset>,
+}
+
+/// What the leader at the source tells about its log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SourceLog {
+    pub(super) leader_epoch: LeaderEpoch,
+    pub(super) start: Offset,
+    /// Its last epoch up to the mirror's last one, with the end of it. A log in an old format has no epochs.
+    pub(super) epoch_end: Option<(LeaderEpoch, Offset)>,
+}
+
+/// Compares the leader epochs (KIP-101). `own_end_of` tells where an epoch ends in the mirror.
+pub(super) fn compare_epochs(
+    own: LogEnd,
+    source: SourceLog,
+    own_end_of: impl FnOnce(LeaderEpoch) -> Option<Offset>,
+) -> Result<(), Failure> {
+    let shared = source.epoch_end.map_or(own.offset, |(epoch, end)| own_end_of(epoch).map_or(end, |own| own.min(end)));
+    let has_lost = shared < own.offset;
+    if own.epoch > Some(source.leader_epoch) || (has_lost && own.epoch == Some(source.leader_epoch)) {
+        return Err(Failure::replaced(own.offset));
+    }
+    if !has_lost {
+        return Ok(());
+    }
+    // The source forgets epochs with their records, so the logs may also differ before its start.
+    let (cause, recovery_offset, consequence) = if shared > source.start && shared >= own.truncation_limit {
+        (MirrorFailureCause::Diverged, shared, "")
+    } else if own.own_start.is_some_and(|start| start < source.start) {
+        let why =
+            " They cannot be truncated alone, and a new copy would lack the records that only this cluster keeps.";
+        (MirrorFailureCause::Replaced, own.offset, why)
+    } else {
+        (MirrorFailureCause::Diverged, Offset(0), " A recovery has to copy the whole partition anew.")
+    };
+    let last = own.offset.0 - 1;
+    let message = format!("The source does not have the records at the offsets {shared} to {last}.{consequence}");
+    Err(Failure { cause, recovery_offset, message })
+}
+
+/// Whether the batch that the source returns for the last offset of `own` is that batch, or is what compaction on
+/// either side has left.
+pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compacted: bool) -> bool {
+    if fetched.base_offset > own.last_offset() {
+        return is_compacted;
+    }
+    let origin = |it: &BatchHeader| {
+        (it.base_offset, it.last_offset_delta, it.partition_leader_epoch, it.producer_id, it.base_sequence)
+    };
+    let is_rewritten = |it: &BatchHeader| it.record_count <= it.last_offset_delta || it.delete_horizon_ms().is_some();
+    origin(own) == origin(fetched) && (own.crc == fetched.crc || is_rewritten(own) || is_rewritten(fetched))
+}
+
+/// Why the next fetched bytes cannot be appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchObstacle {
+    /// They are messages in format 0 or 1, which end at this offset or later.
+    OldFormat(Offset),
+    /// The leader epoch of the batch is not below the base epoch of the topic.
+    LateEpoch,
+    /// The header is impossible, or its offsets are out of order.
+    Malformed,
+}
+
+/// Returns the size in bytes of the whole batches at the start of `records` that may follow a log that ends at `end`,
+/// and what is wrong with the next one. The first batch may begin before `end`. The log verifies the checksums.
+#[must_use]
+pub fn inspect_batches(records: &[u8], mut end: Offset, base_epoch: LeaderEpoch) -> (usize, Option<BatchObstacle>) {
+    let (mut size_bytes, mut first) = (0, None);
+    let obstacle = loop {
+        let header = match BatchHeader::decode_complete(&records[size_bytes..]) {
+            Ok(Some(header)) => header,
+            Ok(None) => break None,
+            Err(BatchError::Magic(0 | 1)) => {
+                let behind = old_messages_end(&records[size_bytes..]).filter(|behind| *behind > end);
+                break Some(behind.map_or(BatchObstacle::Malformed, BatchObstacle::OldFormat));
+            }
+            Err(_) => break Some(BatchObstacle::Malformed),
+        };
+        let base_min = if size_bytes == 0 { 0 } else { end.0 };
+        let is_possible = (base_min..OFFSET_MAX).contains(&header.base_offset)
+            && (0..i32::MAX).contains(&header.last_offset_delta)
+            && (0..=header.last_offset_delta + 1).contains(&header.record_count)
+            && header.last_offset() >= end.0;
+        if !is_possible {
+            break Some(BatchObstacle::Malformed);
+        }
+        if header.partition_leader_epoch >= base_epoch.0 {
+            break Some(BatchObstacle::LateEpoch);
+        }
+        // Each new epoch and each distant offset costs a file, so one append takes only a few of them.
+        let (offset, epoch) = *first.get_or_insert((header.last_offset(), header.partition_leader_epoch));
+        if header.last_offset() - offset > i64::from(i32::MAX)
+            || header.partition_leader_epoch.abs_diff(epoch) > EPOCHS_AT_ONCE
+        {
+            break None;
+        }
+        size_bytes += header.size_bytes();
+        end = Offset(header.last_offset() + 1);
+    };
+    (size_bytes, obstacle)
+}
+
+/// The offset after the old messages at the start of `bytes`. A compressed one has the offset of its last record.
+fn old_messages_end(mut bytes: &[u8]) -> Option<Offset> {
+    let mut last = None;
+    while let Some(size_bytes) = old_message_size(bytes) {
+        last = bytes.first_chunk().copied().map(i64::from_be_bytes);
+        bytes = bytes.get(size_bytes..).unwrap_or_default();
+    }
+    last.filter(|last| *last < OFFSET_MAX).map(|last| Offset(last + 1))
+}

@@ -1,0 +1,73 @@
+//! Tests of the comparison with the source.
+
+use dohle_protocol::mirrors::MirrorFailureCause::{Diverged, Replaced};
+use dohle_protocol::record_batch::BatchBuilder;
+
+use super::*;
+
+/// A batch of two records.
+fn batch(offset: i64, epoch: i32, value: &str) -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    for _ in 0..2 {
+        builder.record(1, None, Some(value.as_bytes()), &[]);
+    }
+    let bytes = builder.build();
+    [&header(&bytes).patched_prefix(offset, epoch), &bytes[BatchHeader::PREFIX_BYTES..]].concat()
+}
+
+fn header(batch: &[u8]) -> BatchHeader {
+    BatchHeader::decode(batch).unwrap()
+}
+
+#[test]
+fn source_that_has_lost_records_allows_a_truncation_only_if_its_epochs_go_on() {
+    // Epoch 1 ends at 50, and epoch 3 at 100.
+    let own = LogEnd {
+        offset: Offset(100),
+        epoch: Some(LeaderEpoch(3)),
+        batch: None,
+        truncation_limit: Offset(40),
+        own_start: Some(Offset(10)),
+    };
+    for (current, start, (epoch, end), expected) in [
+        (3, 0, (3, 100), None),
+        (5, 120, (3, 120), None),
+        (4, 0, (3, 90), Some((Diverged, 90))),
+        (4, 0, (2, 130), Some((Diverged, 50))),
+        (4, 10, (1, 30), Some((Diverged, 0))),
+        (4, 90, (3, 90), Some((Replaced, 100))),
+        (3, 0, (3, 90), Some((Replaced, 100))),
+        (1, 0, (1, 200), Some((Replaced, 100))),
+    ] {
+        let epoch_end = Some((LeaderEpoch(epoch), Offset(end)));
+        let source = SourceLog { leader_epoch: LeaderEpoch(current), start: Offset(start), epoch_end };
+        let failure = compare_epochs(own, source, |epoch| Some(Offset(if epoch.0 < 3 { 50 } else { 100 }))).err();
+        assert_eq!(failure.map(|it| (it.cause, it.recovery_offset.0)), expected, "{source:?}");
+    }
+}
+
+#[test]
+fn last_batch_may_differ_only_by_compaction() {
+    let [own, other, later] = [(4, "a"), (4, "b"), (6, "a")].map(|(offset, value)| header(&batch(offset, 1, value)));
+    assert!(is_same_batch(&own, &own, false) && !is_same_batch(&own, &other, true));
+    assert!(is_same_batch(&own, &BatchHeader { record_count: 1, ..other }, true));
+    assert!(!is_same_batch(&own, &BatchHeader { partition_leader_epoch: 2, ..own }, true));
+    assert!(is_same_batch(&own, &later, true) && !is_same_batch(&own, &later, false));
+}
+
+#[test]
+fn batches_are_taken_up_to_the_first_that_does_not_fit() {
+    let first = batch(4, 1, "a");
+    let old = |offset: i64| [&offset.to_be_bytes()[..], &14_i32.to_be_bytes(), &[0; 14]].concat();
+    for (next, expected) in [
+        (batch(6, 1, "cut")[..65].to_vec(), None),
+        (batch(1 << 32, 1, "distant"), None),
+        (batch(5, 1, "overlaps"), Some(BatchObstacle::Malformed)),
+        (batch(i64::MAX, 1, "overflows"), Some(BatchObstacle::Malformed)),
+        (batch(6, 100, "own epoch"), Some(BatchObstacle::LateEpoch)),
+        ([old(6), old(9), batch(10, 1, "new")].concat(), Some(BatchObstacle::OldFormat(Offset(10)))),
+    ] {
+        let records = [first.clone(), next].concat();
+        assert_eq!(inspect_batches(&records, Offset(5), LeaderEpoch(100)), (first.len(), expected));
+    }
+}

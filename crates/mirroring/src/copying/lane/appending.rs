@@ -1,0 +1,212 @@
+//! Applies the answers of the source to the log of one partition.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_log::{batch_headers, has_gap};
+use dohle_metadata::mirrors::MirrorTopic;
+use dohle_model::Offset;
+use dohle_protocol::messages::fetch_response::PartitionData;
+use dohle_protocol::mirrors::MirrorFailureCause;
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_replication::{MirrorError, MirrorPosition};
+use dohle_seams::OffloadExt;
+use tokio::time::Instant;
+
+use super::{CopyError, Cursor, LanePartition};
+use crate::copying::assigning::copied_topic;
+use crate::copying::checks::{BatchObstacle, Failure, OFFSET_MAX, inspect_batches, is_same_batch};
+use crate::copying::{LedPartition, Shared};
+
+/// A leader that ran further ahead would drive slower followers out of the ISR.
+const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+
+impl LanePartition {
+    /// The offset for the next fetch. `None` while the followers are too far behind.
+    pub(super) fn fetch_offset(&mut self) -> Result<Option<Offset>, CopyError> {
+        let (cursor, partition) = (self.cursor.as_mut().ok_or(MirrorError::Outdated)?, &self.route.led.partition);
+        if let Some(obstacle) = partition.mirror_obstacle() {
+            return Err(CopyError::Transient(obstacle.to_owned()));
+        }
+        if partition.high_watermark() >= cursor.uncommitted.0 {
+            cursor.uncommitted = (cursor.end, 0);
+        }
+        if cursor.uncommitted.1 >= UNCOMMITTED_BYTES_MAX {
+            cursor.source_offsets = None;
+            return Ok(None);
+        }
+        Ok(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some()))))
+    }
+
+    /// Applies the answer to a fetch that was sent at `sent_at`.
+    pub(super) async fn take(
+        &mut self,
+        shared: &Shared,
+        answer: PartitionData,
+        sent_at: Instant,
+    ) -> Result<(), CopyError> {
+        if answer.error_code != 0 {
+            return Err(CopyError::Refused(answer.error_code));
+        }
+        let (led, image) = (&self.route.led, shared.image.load_full());
+        let (Some(cursor), Some(topic)) = (&mut self.cursor, copied_topic(&image, led.partition.key())) else {
+            return Err(MirrorError::Outdated.into());
+        };
+        let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
+        let is_compacted = || led.partition.config().cleanup_policy.compact;
+        let Some(records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)? else {
+            return Ok(());
+        };
+        match inspect_batches(&records, cursor.end, topic.base_epoch) {
+            (0, None) => {}
+            (0, Some(BatchObstacle::OldFormat(behind))) => {
+                cursor.end = led.skip_or_fail(shared, cursor.end, Failure::old_format(cursor.end, behind)).await?;
+            }
+            (0, Some(BatchObstacle::LateEpoch)) => {
+                return Err(CopyError::Transient(
+                    "The leader epochs have yet to be raised above the source's.".to_owned(),
+                ));
+            }
+            (0, Some(BatchObstacle::Malformed)) => {
+                return Err(CopyError::Transient(format!(
+                    "The source returns a damaged batch for offset {}.",
+                    cursor.end
+                )));
+            }
+            (size_bytes, _) => {
+                let batches = records.slice(..size_bytes);
+                if led.partition.reader().log_start_offset() == cursor.end {
+                    led.progress.lock().empty_at = Some(sent_at);
+                } else if batch_headers(&batches).next().is_some_and(|first| first.base_offset < cursor.end.0) {
+                    return Err(CopyError::Failed(Failure::replaced(cursor.end)));
+                } else if has_gap(&batches, cursor.end) && led.may_have_missed_deletes(shared, topic) {
+                    return Err(CopyError::Failed(Failure::compacted(cursor.end)));
+                }
+                cursor.end = led.append(shared, cursor.end, batches, source_end).await?;
+                cursor.uncommitted.1 += size_bytes;
+            }
+        }
+        cursor.source_offsets = Some(Offset(answer.log_start_offset)..source_end);
+        self.confirm(sent_at);
+        Ok(())
+    }
+
+    /// Notes that the last answer for this partition still held for the fetch that was sent at `sent_at`.
+    pub(super) fn confirm(&mut self, sent_at: Instant) {
+        if let Some(Cursor { end, source_offsets: Some(source), uncommitted, .. }) = &self.cursor {
+            self.route.led.progress.lock().confirm(*end, source.end, sent_at);
+            if *end >= source.end || uncommitted.1 > 0 {
+                self.errors = 0;
+            }
+        }
+    }
+}
+
+impl Cursor {
+    /// The fetched records without the last batch of the log. `None` as long as that batch is unconfirmed.
+    fn new_records(
+        &mut self,
+        records: Bytes,
+        source_end: Offset,
+        is_compacted: impl Fn() -> bool,
+    ) -> Result<Option<Bytes>, CopyError> {
+        let Some(own) = self.unconfirmed else { return Ok(Some(records)) };
+        let known_bytes =
+            match BatchHeader::decode_complete(&records) {
+                Ok(Some(first)) if is_same_batch(&own, &first, is_compacted()) => {
+                    if first.base_offset == own.base_offset { first.size_bytes() } else { 0 }
+                }
+                // Kafka before 4.0 may compact the last batch away.
+                Ok(None) if records.is_empty() && source_end == self.end && is_compacted() => 0,
+                Ok(None) => return Ok(None),
+                Ok(Some(_)) | Err(_) => return Err(CopyError::Failed(Failure::replaced(self.end))),
+            };
+        self.unconfirmed = None;
+        Ok(Some(records.slice(known_bytes..)))
+    }
+}
+
+impl LedPartition {
+    /// Adopts the source's log start offset in the background, once that is due or the disk needs the room.
+    pub(super) fn follow_start(&self, shared: &Shared, start: Offset) {
+        let Self { partition, leader_epoch, progress } = self;
+        let due = || progress.lock().due_start(start, *shared.offsets_read_at.lock(), Instant::now());
+        if start > partition.reader().log_start_offset()
+            && copied_topic(&shared.image.load(), partition.key()).is_some_and(MirrorTopic::follows_log_start)
+            && let Some(start) = partition.directory().is_almost_full().then_some(start).or_else(due)
+        {
+            let (changed, epoch) = (Arc::clone(partition), *leader_epoch);
+            partition.directory().pools().upkeep.spawn(Box::new(move || changed.raise_mirrored_start(epoch, start)));
+        }
+    }
+
+    async fn append(
+        &self,
+        shared: &Shared,
+        end: Offset,
+        batches: Bytes,
+        source_end: Offset,
+    ) -> Result<Offset, MirrorError> {
+        let at = MirrorPosition { leader_epoch: self.leader_epoch, end };
+        if let Some(appended) = self.partition.try_disk(|| self.partition.append_mirrored(at, &batches, source_end)) {
+            return appended;
+        }
+        let (partition, workers) = (Arc::clone(&self.partition), Arc::clone(&shared.environment.workers));
+        let append = move || workers.measure(|| partition.append_mirrored(at, &batches, source_end));
+        self.partition.directory().pools().appends.run(append).await
+    }
+
+    /// Whether the source has had the time to remove a tombstone or a marker that this log needs.
+    fn may_have_missed_deletes(&self, shared: &Shared, topic: &MirrorTopic) -> bool {
+        let time = |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
+        let stored_age = || time(shared.environment.clock.now_ms().saturating_sub(topic.complete_at_ms));
+        let (config, age) = (self.partition.config(), self.progress.lock().consistent_at().map(|at| at.elapsed()));
+        // The first copy also finds the gaps of a topic that is no longer compacted.
+        (config.cleanup_policy.compact || topic.has_caught_up)
+            && age.unwrap_or_else(stored_age) >= time(config.delete_retention_ms)
+            && shared.source.load().config().delete_retention_check_enable
+    }
+
+    /// Continues at the recovery offset if that is permitted. Returns the new end.
+    pub(super) async fn skip_or_fail(
+        &self,
+        shared: &Shared,
+        end: Offset,
+        failure: Failure,
+    ) -> Result<Offset, CopyError> {
+        let (image, key @ (id, index)) = (shared.image.load_full(), self.partition.key());
+        let topic = copied_topic(&image, key).ok_or(MirrorError::Outdated)?;
+        let recovery =
+            image.mirrors().last_failure(id, index).filter(|it| it.recovery_epoch == Some(self.leader_epoch));
+        let is_empty = self.partition.reader().log_start_offset() == end;
+        let (has_caught_up, was_empty) = {
+            let progress = self.progress.lock();
+            (progress.has_caught_up(), progress.empty_at.is_some())
+        };
+        // Kafka Streams deletes these records as soon as it has processed them, often within a round trip.
+        let is_purged = self.partition.topic_partition().topic.ends_with("-repartition") && topic.follows_log_start();
+        let is_permitted = match failure.cause {
+            MirrorFailureCause::OldFormat => {
+                !has_caught_up && is_empty && recovery.is_some_and(|it| it.cause == failure.cause)
+            }
+            _ if is_purged => true,
+            // Records that this leader has not copied itself may be the last copy, as after a reversal.
+            _ => {
+                !has_caught_up
+                    && (recovery.is_some() || !topic.has_caught_up)
+                    && (is_empty || (was_empty && topic.follows_log_start()))
+            }
+        };
+        if !is_permitted {
+            return Err(CopyError::Failed(failure));
+        }
+        if end.0 > 0 && !is_purged {
+            let (topic_partition, to) = (self.partition.topic_partition(), failure.recovery_offset.0);
+            tracing::warn!(%topic_partition, to, reason = failure.message, "a mirror that has not caught up yet skips offsets");
+        }
+        let (partition, at) = (Arc::clone(&self.partition), MirrorPosition { leader_epoch: self.leader_epoch, end });
+        let skip = move || partition.skip_mirrored(at, failure.recovery_offset);
+        Ok(self.partition.directory().pools().upkeep.run(skip).await?)
+    }
+}

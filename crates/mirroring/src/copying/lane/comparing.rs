@@ -1,0 +1,135 @@
+//! Asks the source where its logs start and where their epochs end, before a lane fetches from them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dohle_metadata::Image;
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
+use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use dohle_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use dohle_replication::PartitionKey;
+use dohle_seams::OffloadExt;
+use tokio::time::Instant;
+
+use super::{CopyError, Cursor, Lane, LanePartition};
+use crate::copying::checks::{Failure, LogEnd, OFFSET_MAX, SourceLog, compare_epochs};
+use crate::copying::{LedPartition, Shared};
+use crate::source::{SourceConnection, SourceError};
+
+const CONSUMER: i32 = -1;
+const EARLIEST: i64 = -2;
+/// A leader in an earlier epoch than that of the last record may only be outdated. These attempts take ten seconds.
+const OUTDATED_LEADER_ATTEMPTS: u32 = 8;
+
+/// Blocks.
+fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
+    if led.partition.mirror_epoch() != Some(led.leader_epoch) {
+        return Err(CopyError::Transient("The leader is not ready.".to_owned()));
+    }
+    let (reader, offset) = (led.partition.reader(), led.partition.reader().log_end_offset());
+    let unreadable = |error| CopyError::Transient(format!("The log cannot be read: {error}."));
+    let batch = led.partition.batch_before(offset).map_err(unreadable)?;
+    let topic = image.mirrors().topic(led.partition.topic_id());
+    Ok(LogEnd {
+        offset,
+        epoch: reader.leader_epoch_at(offset.plus(-1)).or_else(|| reader.latest_epoch()),
+        batch,
+        truncation_limit: led.partition.truncation_limit(),
+        own_start: topic.filter(|topic| topic.has_own_retention).map(|_| reader.log_start_offset()),
+    })
+}
+
+impl Lane {
+    /// Compares the logs of these partitions, which are in order, within one round trip.
+    pub(super) async fn compare(
+        &mut self,
+        connection: &SourceConnection,
+        keys: &[PartitionKey],
+    ) -> Result<(), SourceError> {
+        let led: Vec<_> = keys.iter().map(|key| Arc::clone(&self.partitions[key].route.led)).collect();
+        let image = self.shared.image.load_full();
+        let pool = Arc::clone(&led[0].partition.directory().pools().reads);
+        let ends: Vec<_> =
+            pool.run(move || led.iter().map(|led| (led.partition.key(), log_end(led, &image))).collect()).await;
+        let (for_starts, for_epochs) = self.comparing_requests(&ends);
+        // In this order, no epoch has been forgotten beyond the start that is returned.
+        let (epochs, starts) = tokio::try_join!(connection.request(&for_epochs), connection.request(&for_starts))?;
+        let key_of = |name: &str, index| Some((*self.by_name.get(name)?, PartitionIndex(index)));
+        let (mut start_of, mut epoch_of) = (BTreeMap::new(), BTreeMap::new());
+        for topic in starts.topics {
+            start_of.extend(topic.partitions.into_iter().map(|it| (key_of(&topic.name, it.partition_index), it)));
+        }
+        for topic in epochs.topics {
+            epoch_of.extend(topic.partitions.into_iter().map(|it| (key_of(&topic.topic, it.partition), it)));
+        }
+        let now = Instant::now();
+        for (key, own) in ends {
+            let Some(partition) = self.partitions.get_mut(&key) else { continue };
+            let step = match (own, start_of.get(&Some(key)), epoch_of.get(&Some(key))) {
+                (Err(error), ..) => Err(error),
+                (_, Some(start), _) if start.error_code != 0 => Err(CopyError::Refused(start.error_code)),
+                (_, _, Some(epoch)) if epoch.error_code != 0 => Err(CopyError::Refused(epoch.error_code)),
+                (Ok(own), Some(start), Some(epoch)) if (0..OFFSET_MAX).contains(&start.offset) => {
+                    let epoch_end =
+                        (epoch.end_offset >= 0).then_some((LeaderEpoch(epoch.leader_epoch), Offset(epoch.end_offset)));
+                    let source =
+                        SourceLog { leader_epoch: partition.source_epoch, start: Offset(start.offset), epoch_end };
+                    partition.begin(&self.shared, own, source).await
+                }
+                _ => Err(CopyError::Transient("The source does not tell the offsets of the partition.".to_owned())),
+            };
+            self.settle(key, step, now);
+        }
+        Ok(())
+    }
+
+    fn comparing_requests(
+        &self,
+        ends: &[(PartitionKey, Result<LogEnd, CopyError>)],
+    ) -> (ListOffsetsRequest, OffsetForLeaderEpochRequest) {
+        let timeout_ms = i32::try_from(self.source.config().request_timeout.as_millis()).unwrap_or(i32::MAX);
+        let mut for_starts = ListOffsetsRequest { replica_id: CONSUMER, timeout_ms, ..ListOffsetsRequest::default() };
+        let mut for_epochs = OffsetForLeaderEpochRequest { replica_id: CONSUMER, topics: Vec::new() };
+        for topic in ends.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+            let questions = topic.iter().map(|(key @ (_, PartitionIndex(index)), own)| {
+                let current_leader_epoch = self.partitions[key].source_epoch.0;
+                let last = own.as_ref().ok().and_then(|own| own.epoch).map_or(i32::MAX, |epoch| epoch.0);
+                let leader_epoch = last.min(current_leader_epoch);
+                (
+                    ListOffsetsPartition { partition_index: *index, current_leader_epoch, timestamp: EARLIEST },
+                    OffsetForLeaderPartition { partition: *index, current_leader_epoch, leader_epoch },
+                )
+            });
+            let ((starts, epochs), ((id, _), _)) = (questions.unzip(), &topic[0]);
+            let (name, _) = self.at_source(id.0);
+            for_starts.topics.push(ListOffsetsTopic { name: name.clone(), partitions: starts });
+            for_epochs.topics.push(OffsetForLeaderTopic { topic: name, partitions: epochs });
+        }
+        (for_starts, for_epochs)
+    }
+}
+
+impl LanePartition {
+    /// Sets the cursor, if the log can continue with that of the source.
+    async fn begin(&mut self, shared: &Shared, own: LogEnd, source: SourceLog) -> Result<(), CopyError> {
+        if own.epoch > Some(source.leader_epoch) && self.errors < OUTDATED_LEADER_ATTEMPTS {
+            return Err(CopyError::Transient("The leader at the source is older than the last record.".to_owned()));
+        }
+        let led = &self.route.led;
+        let own_end_of = |epoch| led.partition.reader().end_offset_for_epoch(epoch).map(|(_, end)| end);
+        compare_epochs(own, source, own_end_of).map_err(CopyError::Failed)?;
+        let end = if own.offset < source.start {
+            led.skip_or_fail(shared, own.offset, Failure::overtaken(own.offset, source.start)).await?
+        } else {
+            own.offset
+        };
+        // Nothing is fetched onto a full disk, and only deletions make room there.
+        if led.partition.directory().is_almost_full() {
+            led.follow_start(shared, source.start);
+        }
+        let unconfirmed = own.batch.filter(|_| end > source.start);
+        self.cursor = Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0) });
+        Ok(())
+    }
+}

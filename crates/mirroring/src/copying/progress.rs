@@ -1,0 +1,161 @@
+//! What a leader has learnt about the source of its partition. Nothing here has an effect.
+
+use std::time::Duration;
+
+use dohle_model::Offset;
+use dohle_protocol::ErrorCode;
+use tokio::time::Instant;
+
+/// A partition with all known records has no lag as long as the source has confirmed that so recently.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A log start offset waits so long for the copy of the groups' offsets. The disk would fill otherwise.
+const START_DELAY_MAX: Duration = Duration::from_hours(1);
+/// A partition that is behind and gets no records for so long is reported.
+const STANDSTILL_MAX: Duration = Duration::from_mins(2);
+
+/// The state of a mirror partition on its leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionStatus {
+    /// The last known high watermark of the source.
+    pub source_end: Option<Offset>,
+    /// For how long the source has had a record that is not copied yet, at most. Until this leader has caught up, it
+    /// counts from its first fetch.
+    pub lag: Option<Duration>,
+    /// When the last fetch was sent that has shown this log to agree with the source's.
+    pub confirmed_at: Option<Instant>,
+    /// Why nothing is copied at the moment.
+    pub problem: Option<String>,
+    /// Whether the source lacks the partition, or has another topic of this name.
+    pub is_topic_deleted: bool,
+}
+
+/// Why a partition is not copied, although no failure is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Problem {
+    Transient(String),
+    TopicDeleted,
+}
+
+impl Problem {
+    pub(super) fn answered(code: i16) -> Self {
+        Self::Transient(match ErrorCode::from_code(code) {
+            Some(error) => format!("The source answers {}.", error.name()),
+            None => format!("The source answers with the error {code}."),
+        })
+    }
+}
+
+/// The progress within one leader epoch.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    source_end: Option<Offset>,
+    confirmed_at: Option<Instant>,
+    /// The log has all records that the source had then.
+    complete_at: Option<Instant>,
+    /// An end of the source that the log has yet to reach, and its time.
+    target: Option<(Offset, Instant)>,
+    /// The end of a log that is behind, and since when it has not moved.
+    standstill: Option<(Offset, Instant)>,
+    /// The time of the last fetch for an empty log, which has no use for earlier tombstones.
+    pub(super) empty_at: Option<Instant>,
+    /// A log start offset of the source, and since when it is known.
+    pending_start: Option<(Offset, Instant)>,
+    pub(super) problem: Option<Problem>,
+}
+
+impl Progress {
+    /// A new epoch may begin with another log, so it inherits only the source's end.
+    pub(super) fn after(source_end: Option<Offset>) -> Self {
+        Self { source_end, ..Self::default() }
+    }
+
+    pub(super) fn source_end(&self) -> Option<Offset> {
+        self.source_end
+    }
+
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.complete_at.is_some()
+    }
+
+    /// Every tombstone and marker that the log needs and lacks became removable after this time.
+    pub(super) fn consistent_at(&self) -> Option<Instant> {
+        self.complete_at.max(self.empty_at)
+    }
+
+    /// Notes that the log ends at `end` after a fetch that was sent at `sent_at`.
+    pub(super) fn confirm(&mut self, end: Offset, source_end: Offset, sent_at: Instant) {
+        (self.source_end, self.confirmed_at, self.problem) = (Some(source_end), Some(sent_at), None);
+        if end >= source_end {
+            (self.complete_at, self.target) = (Some(sent_at), None);
+            return;
+        }
+        if let Some((_, at)) = self.target.take_if(|(target, _)| end >= *target) {
+            self.complete_at = Some(at);
+        }
+        self.target.get_or_insert((source_end, sent_at));
+        self.standstill.take_if(|(before, _)| *before != end);
+        if sent_at - self.standstill.get_or_insert((end, sent_at)).1 >= STANDSTILL_MAX {
+            self.problem = Some(Problem::Transient(format!(
+                "The source returns no records from offset {end} on. Other partitions may use up the bandwidth. If it \
+                 has compacted the end of this one away, write one more record there."
+            )));
+        }
+    }
+
+    /// The log start offset to adopt now, given a `start` of the source that is above the own one.
+    pub(super) fn due_start(
+        &mut self,
+        start: Offset,
+        offsets_read_at: Option<Instant>,
+        now: Instant,
+    ) -> Option<Offset> {
+        let (pending, since) = *self.pending_start.get_or_insert((start, now));
+        let is_due = offsets_read_at > Some(since) || now - since >= START_DELAY_MAX;
+        self.pending_start.take_if(|_| is_due).map(|_| pending.min(start))
+    }
+
+    pub(super) fn status(&self, end: Offset, now: Instant) -> PartitionStatus {
+        let age = self.complete_at.or(self.target.map(|(_, at)| at)).map(|at| now - at);
+        PartitionStatus {
+            source_end: self.source_end,
+            lag: age.map(|age| if Some(end) >= self.source_end && age < SILENCE_MAX { Duration::ZERO } else { age }),
+            confirmed_at: self.confirmed_at,
+            problem: self.problem.clone().map(|problem| match problem {
+                Problem::Transient(text) => text,
+                Problem::TopicDeleted => "The source has deleted this topic, or created it anew.".to_owned(),
+            }),
+            is_topic_deleted: self.problem == Some(Problem::TopicDeleted),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn lag_is_zero_while_quiet_bounded_while_trailing_and_grows_in_silence() {
+        let (mut progress, start) = (Progress::default(), Instant::now());
+        assert_eq!(progress.status(Offset(0), start).lag, None);
+        progress.confirm(Offset(0), Offset(0), start);
+        assert_eq!(progress.status(Offset(0), start + SECOND).lag, Some(Duration::ZERO));
+        assert_eq!(progress.status(Offset(0), start + 9 * SECOND).lag, Some(9 * SECOND));
+        for second in 1..=100_u32 {
+            progress.confirm(Offset(second.into()), Offset(i64::from(second) + 5), start + second * SECOND);
+        }
+        let lag = progress.status(Offset(100), start + 100 * SECOND).lag.unwrap();
+        assert!((5 * SECOND..=10 * SECOND).contains(&lag), "{lag:?}");
+    }
+
+    #[test]
+    fn start_waits_for_offsets_that_were_read_after_it_but_not_for_ever() {
+        let (mut progress, now) = (Progress::default(), Instant::now());
+        assert_eq!(progress.due_start(Offset(5), Some(now), now), None);
+        let (read_at, now) = (Some(now + SECOND), now + 2 * SECOND);
+        assert_eq!(progress.due_start(Offset(9), read_at, now), Some(Offset(5)));
+        assert_eq!(progress.due_start(Offset(9), read_at, now), None);
+        assert_eq!(progress.due_start(Offset(9), read_at, now + START_DELAY_MAX), Some(Offset(9)));
+    }
+}

@@ -1,0 +1,139 @@
+//! The codes in the requests and in the metadata record of mirrors. The code 0 stands for none.
+
+macro_rules! codes {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal, $text:literal;)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant = $code,)*
+        }
+
+        impl $name {
+            /// `None` for 0, and for the code of a later release.
+            #[must_use]
+            pub fn from_code(code: i8) -> Option<Self> {
+                [$(Self::$variant),*].into_iter().find(|known| known.code() == code)
+            }
+
+            /// The number in requests and records.
+            #[must_use]
+            pub fn code(self) -> i8 {
+                self as i8
+            }
+
+            /// The word in outputs and metrics.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text,)*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    /// The state of a mirror, or of one of its topics.
+    MirrorState {
+        /// It follows the source.
+        Mirroring = 1, "mirroring";
+        /// It is read-only, and nothing is copied.
+        Paused = 2, "paused";
+        /// The leaders abort open transactions and reset the producers. Only a topic has this state.
+        Stopping = 3, "stopping";
+        /// Nothing is copied any more, and producers are admitted.
+        Stopped = 4, "stopped";
+    }
+}
+
+impl MirrorState {
+    /// Whether no stop has begun.
+    #[must_use]
+    pub fn follows_source(self) -> bool {
+        matches!(self, Self::Mirroring | Self::Paused)
+    }
+}
+
+codes! {
+    /// What AlterMirror does.
+    MirrorOperation {
+        /// Creates a mirror.
+        Create = 1, "create";
+        /// Sets or removes settings.
+        Alter = 2, "alter";
+        /// Pauses a mirror or some topics.
+        Pause = 3, "pause";
+        /// Ends a pause, and lets failed partitions try again with their records.
+        Resume = 4, "resume";
+        /// Lets failed partitions give up the records that stand in their way.
+        Recover = 5, "recover";
+        /// Stops without asking the source.
+        ForceStop = 6, "stop";
+        /// Deletes a mirror whose topics are all stopped or deleted.
+        Delete = 7, "delete";
+        /// Makes existing topics follow the cluster that has once mirrored them.
+        Reverse = 8, "reverse";
+        /// Lets topics of a source refuse producers.
+        MakeReadOnly = 9, "read-only";
+        /// Admits producers to such topics again.
+        MakeWritable = 10, "writable";
+    }
+}
+
+codes! {
+    /// How much a finding about a mirror matters.
+    MirrorSeverity {
+        /// Nothing has to be done.
+        Note = 1, "note";
+        /// Something is left out, or needs attention before a cut-over.
+        Warning = 2, "warning";
+        /// Something cannot be copied.
+        Error = 3, "error";
+    }
+}
+
+codes! {
+    /// Why a mirror partition has failed. It keeps its records.
+    MirrorFailureCause {
+        /// The source has lost records that the mirror has. A recovery truncates to the recovery offset.
+        Diverged = 1, "diverged";
+        /// The source has deleted records before they were copied. A recovery restarts at the recovery offset.
+        Overtaken = 2, "overtaken";
+        /// The source may have removed tombstones or markers before they were copied. A recovery copies anew.
+        Compacted = 3, "compacted";
+        /// The next messages have format 0 or 1. A recovery restarts behind them.
+        OldFormat = 4, "old-format";
+        /// The source has other records under the same offsets and leader epochs, or is about to write some.
+        Replaced = 5, "replaced";
+        /// The source no longer has the topic. This cause is not stored, and ends if the topic returns.
+        TopicDeleted = 6, "topic-deleted";
+    }
+}
+
+impl MirrorFailureCause {
+    /// Whether [`MirrorOperation::Recover`] applies.
+    #[must_use]
+    pub fn is_recoverable(self) -> bool {
+        !matches!(self, Self::Replaced | Self::TopicDeleted)
+    }
+
+    /// What an operator can do, in whole sentences.
+    #[must_use]
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Diverged => {
+                "This may be the only copy of these records. Save them, and truncate with `dohle mirror recover`."
+            }
+            Self::Overtaken => {
+                "`dohle mirror recover` empties the partition, and continues at the start of the source."
+            }
+            Self::Compacted => {
+                "`dohle mirror recover` copies the partition anew. If that fails, raise delete.retention.ms at the source."
+            }
+            Self::OldFormat => "`dohle mirror recover` empties the partition, and continues behind these messages.",
+            Self::Replaced | Self::TopicDeleted => {
+                "Keep the topic with `dohle mirror stop --force`, or delete it here to copy what the source has now."
+            }
+        }
+    }
+}
