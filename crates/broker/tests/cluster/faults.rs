@@ -105,7 +105,7 @@ impl Fault {
 }
 
 /// A fault that is being carried out.
-struct Ongoing<'a> {
+pub(crate) struct Ongoing<'a> {
     fault: &'a Fault,
     operator: &'a Operator,
     /// Tells the operator that the time of a move is over.
@@ -113,8 +113,12 @@ struct Ongoing<'a> {
     copy: Option<FolderCopy>,
 }
 
-impl Ongoing<'_> {
-    fn begin(&mut self, cluster: &mut Cluster) {
+impl<'a> Ongoing<'a> {
+    pub(crate) fn new(fault: &'a Fault, operator: &'a Operator) -> Self {
+        Self { fault, operator, is_over: Arc::default(), copy: None }
+    }
+
+    pub(crate) fn begin(&mut self, cluster: &mut Cluster) {
         match *self.fault {
             Fault::Stop(node) if cluster.is_running(node) => cluster.begin_stop(node),
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
@@ -159,7 +163,7 @@ impl Ongoing<'_> {
         }
     }
 
-    fn end(&mut self, cluster: &mut Cluster) {
+    pub(crate) fn end(&mut self, cluster: &mut Cluster) {
         match *self.fault {
             Fault::Kill(node) | Fault::Stop(node) => {
                 if cluster.is_alive(node) {
@@ -284,12 +288,7 @@ pub(crate) fn carry_out(scenario: &Scenario, cluster: &mut Cluster) {
         moving: Arc::new(AtomicUsize::new(0)),
         faults_are_over: Arc::default(),
     };
-    let ongoing = scenario.faults.iter().map(|planned| Ongoing {
-        fault: &planned.fault,
-        operator: &operator,
-        is_over: Arc::default(),
-        copy: None,
-    });
+    let ongoing = scenario.faults.iter().map(|planned| Ongoing::new(&planned.fault, &operator));
     let mut ongoing: Vec<Ongoing<'_>> = ongoing.collect();
     let mut changes = Vec::new();
     for (index, planned) in scenario.faults.iter().enumerate() {

@@ -24,7 +24,7 @@ use dohle_seams::simulated::{SeededRandomness, SimulatedDisk, world_at};
 use dohle_seams::{RandomnessExt, WallClock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tokio::runtime::{Builder, RngSeed, Runtime, UnhandledPanic};
+use tokio::runtime::{Builder, Handle, RngSeed, Runtime, UnhandledPanic};
 
 use crate::client::Client;
 use crate::logs;
@@ -339,6 +339,11 @@ impl Cluster {
         let mut machine = Machine::new(self.seed, id, node_id, cluster_id.unwrap_or(CLUSTER_ID), 1, extra);
         machine.may_fail = true;
         self.machines.push(machine);
+    }
+
+    /// Formats the machine `id` for a node of any cluster, with exactly these properties.
+    pub(crate) fn add_machine(&mut self, id: u8, properties: String, cluster_id: &str) {
+        self.machines.push(Machine::of(self.seed, id, properties, cluster_id));
     }
 
     /// Adds properties to those of a stopped node. They override earlier ones.
@@ -757,6 +762,11 @@ impl Cluster {
     pub(crate) fn network_of_clients(&self) -> Arc<dyn Connect> {
         let (network, names) = (Arc::clone(&self.network), Arc::clone(&self.names));
         Arc::new(NodeNetwork { network, names, node: CLIENTS, life: 0 })
+    }
+
+    /// The runtime whose timers clients use.
+    pub(crate) fn runtime_of_clients(&self) -> Handle {
+        self.clients.handle().clone()
     }
 
     /// Starts a client, which runs as simulated time passes.

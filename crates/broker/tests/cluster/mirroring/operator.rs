@@ -1,0 +1,224 @@
+//! What an operator does with a cluster and its mirror. Each operation is repeated until it has taken effect.
+
+use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
+use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
+use dohle_protocol::messages::check_mirror_request::CheckedConfig;
+use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
+use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
+use dohle_protocol::messages::{
+    AlterMirrorRequest, CheckMirrorRequest, CreatePartitionsRequest, CutOverMirrorRequest, CutOverMirrorResponse,
+    DeleteTopicsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse, ElectLeadersRequest, UpdateFeaturesRequest,
+};
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorState};
+
+use super::site::{Answer, Partition, Site, succeeded, until, wait_for};
+use crate::moves::assign;
+
+const MIRROR: &str = "standby";
+const SETTINGS: [(&str, &str); 3] = [
+    ("mirror.metadata.refresh.interval.ms", "3000"),
+    ("mirror.offsets.sync.interval.ms", "1000"),
+    ("request.timeout.ms", "3000"),
+];
+/// The types of elections.
+pub(super) const PREFERRED: i8 = 0;
+pub(super) const UNCLEAN: i8 = 1;
+
+pub(super) type Settings<'a> = &'a [(&'a str, &'a str)];
+
+fn request(operation: MirrorOperation) -> AlterMirrorRequest {
+    AlterMirrorRequest { name: MIRROR.to_owned(), operation: operation.code(), ..Default::default() }
+}
+
+/// A request that names a source.
+fn connecting(operation: MirrorOperation, source: &Site<'_>, settings: Settings<'_>) -> AlterMirrorRequest {
+    let servers = source.nodes().map(|node| source.address(node)).collect::<Vec<_>>().join(",");
+    let all = SETTINGS.into_iter().chain([("bootstrap.servers", servers.as_str())]).chain(settings.iter().copied());
+    let configs = all.map(|(name, value)| AlteredConfig { name: name.to_owned(), value: Some(value.to_owned()) });
+    AlterMirrorRequest { source_cluster_id: source.cluster_id(), configs: configs.collect(), ..request(operation) }
+}
+
+impl Site<'_> {
+    pub(super) async fn create_topic(&self, name: &str, partitions: i32, settings: Settings<'_>) {
+        let create =
+            async || self.ask_any(async |it| it.try_to_create_topic(name, partitions, -1, settings).await).await;
+        wait_for(create, |answer| matches!(answer, Ok((0, _)))).await.unwrap();
+    }
+
+    pub(super) async fn delete_topic(&self, name: &str) {
+        let request =
+            DeleteTopicsRequest { topic_names: vec![name.to_owned()], timeout_ms: 1000, ..Default::default() };
+        assert_eq!(self.call_any(5, &request).await.responses[0].error_code, 0);
+    }
+
+    pub(super) async fn add_partitions(&self, name: &str, count: i32) -> Answer<()> {
+        let topics = vec![CreatePartitionsTopic { name: name.to_owned(), count, assignments: None }];
+        let request = CreatePartitionsRequest { topics, timeout_ms: 1000, validate_only: false };
+        succeeded(self.call_any(3, &request).await.results[0].error_code)
+    }
+
+    pub(super) async fn configure(&self, topic: &str, settings: Settings<'_>) {
+        for (name, value) in settings {
+            let set = async || self.ask_any(async |client| client.set_config(2, topic, name, value).await).await;
+            assert_eq!(until(set).await, None);
+        }
+    }
+
+    /// Begins a reassignment, unless the cluster is too disturbed.
+    pub(super) async fn assign(&self, (topic, index): Partition, replicas: &[i32]) -> Option<()> {
+        self.ask_any(async |client| assign(client, topic, index, replicas).await).await.ok()?
+    }
+
+    /// Asks for elections in all partitions, which may fail.
+    pub(super) async fn elect(&self, election_type: i8) {
+        self.call_any(2, &ElectLeadersRequest { election_type, topic_partitions: None, timeout_ms: 500 }).await;
+    }
+
+    pub(super) async fn make_leader(&self, partition: Partition, node: i32, election_type: i8) {
+        let elect = async || {
+            self.elect(election_type).await;
+            until(async || self.placement(partition).await).await
+        };
+        wait_for(elect, |placement| placement.leader_id == node).await;
+    }
+
+    /// Moves a partition, and lets the first of the replicas lead.
+    pub(super) async fn place(&self, partition: Partition, replicas: &[i32]) {
+        wait_for(async || self.assign(partition, replicas).await, Option::is_some).await;
+        let placement = async || until(async || self.placement(partition).await).await;
+        wait_for(placement, |it| it.replica_nodes == replicas && it.isr_nodes.len() == replicas.len()).await;
+        self.make_leader(partition, replicas[0], PREFERRED).await;
+    }
+
+    async fn raise_dohle_version(&self) {
+        let feature = DOHLE_VERSION.to_owned();
+        let feature_updates = vec![FeatureUpdateKey { feature, max_version_level: MIRRORS_FROM, ..Default::default() }];
+        let request = UpdateFeaturesRequest { timeout_ms: 1000, feature_updates, validate_only: false };
+        until(async || succeeded(self.call_any(2, &request).await.error_code)).await;
+    }
+
+    async fn send_change(&self, request: &AlterMirrorRequest) -> Result<(), String> {
+        let response = self.call_any(0, request).await;
+        tracing::info!(site = self.index, operation = ?MirrorOperation::from_code(request.operation), ?response);
+        let is_done = response.error_code == 0 && response.topics.iter().all(|topic| topic.error_code == 0);
+        if is_done { Ok(()) } else { Err(format!("{response:?}")) }
+    }
+
+    /// A request that is repeated after a lost response may be refused because the mirror has the state already.
+    async fn change_to(&self, state: MirrorState, request: &AlterMirrorRequest) {
+        until(async || {
+            let Err(refusal) = self.send_change(request).await else { return Ok(()) };
+            if self.describe().await.mirrors.iter().any(|it| it.state == state.code()) { Ok(()) } else { Err(refusal) }
+        })
+        .await;
+    }
+
+    /// Makes one attempt at an operation on the whole mirror.
+    pub(super) async fn try_to(&self, operation: MirrorOperation) -> Result<(), String> {
+        self.send_change(&request(operation)).await
+    }
+
+    pub(super) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
+        self.raise_dohle_version().await;
+        self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, settings)).await;
+    }
+
+    pub(super) async fn pause(&self) {
+        self.change_to(MirrorState::Paused, &request(MirrorOperation::Pause)).await;
+    }
+
+    pub(super) async fn resume(&self) {
+        until(async || self.try_to(MirrorOperation::Resume).await).await;
+    }
+
+    pub(super) async fn make_read_only(&self, topics: &[&str]) {
+        self.raise_dohle_version().await;
+        let topics = topics.iter().map(|name| AlteredTopic { name: (*name).to_owned(), ..Default::default() });
+        let operation = MirrorOperation::MakeReadOnly.code();
+        let request = AlterMirrorRequest { operation, topics: Some(topics.collect()), ..Default::default() };
+        until(async || self.send_change(&request).await).await;
+    }
+
+    pub(super) async fn fail_over(&self) {
+        self.change_to(MirrorState::Stopped, &request(MirrorOperation::ForceStop)).await;
+        self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code()).await;
+    }
+
+    pub(super) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
+        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 5000 };
+        let response = self.call(self.mirror_coordinator().await, 0, &request).await;
+        tracing::info!(site = self.index, ?response, "cut-over");
+        response
+    }
+
+    pub(super) async fn cut_over(&self) {
+        let attempt = async || (self.try_to_cut_over().await, self.describe().await);
+        let _ = wait_for(attempt, |it| it.1.mirrors.iter().any(|it| it.state == MirrorState::Stopped.code())).await;
+        self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code()).await;
+    }
+
+    /// Lets so many topics follow the cluster that has mirrored them.
+    pub(super) async fn reverse(&self, source: &Site<'_>, topic_count: usize, may_truncate: bool) {
+        self.raise_dohle_version().await;
+        let request = connecting(MirrorOperation::Reverse, source, &[]);
+        let configs = request.configs.iter().cloned();
+        let configs = configs.map(|it| CheckedConfig { name: it.name, value: it.value.unwrap() }).collect();
+        let check = CheckMirrorRequest { name: MIRROR.to_owned(), configs, is_reversal: true, timeout_ms: 8000 };
+        let checked = wait_for(async || self.call_any(0, &check).await, |it| it.reversible_topics.len() == topic_count);
+        let topics = checked.await.reversible_topics.into_iter().map(|it| AlteredTopic {
+            name: it.name,
+            topic_id: it.topic_id,
+            source_topic_id: it.source_topic_id,
+            source_leader_epoch: it.source_leader_epoch,
+            source_base_epoch: it.source_base_epoch,
+            stopped_at_ms: it.stopped_at_ms,
+            ..Default::default()
+        });
+        let request = AlterMirrorRequest { topics: Some(topics.collect()), may_truncate, ..request };
+        self.change_to(MirrorState::Mirroring, &request).await;
+    }
+
+    async fn describe_at(&self, node: u8) -> Answer<DescribeMirrorsResponse> {
+        self.call(node, 0, &DescribeMirrorsRequest { names: None, include_partitions: true }).await
+    }
+
+    /// What some node knows.
+    pub(super) async fn describe(&self) -> DescribeMirrorsResponse {
+        until(async || self.describe_at(self.any_node()).await).await
+    }
+
+    async fn mirror_coordinator(&self) -> u8 {
+        until(async || u8::try_from(self.describe().await.mirrors.first().map_or(-1, |it| it.coordinator_id))).await
+    }
+
+    /// Waits until the description by the coordinator meets a condition.
+    pub(super) async fn wait_for_mirror(&self, holds: impl Fn(&DescribedMirror) -> bool) {
+        let describe = async || self.describe_at(self.mirror_coordinator().await).await.unwrap_or_default();
+        wait_for(describe, |it| it.mirrors.iter().any(|mirror| mirror.is_coordinator && holds(mirror))).await;
+    }
+
+    /// Waits until offsets are copied that are read from now on.
+    pub(super) async fn wait_for_offsets(&self) {
+        let since_ms = self.now_ms();
+        // The answer may be held up on its way, which makes the age seem smaller.
+        let fresh = async || {
+            let passed_ms = self.now_ms() - since_ms;
+            (passed_ms, self.describe_at(self.mirror_coordinator().await).await.unwrap_or_default())
+        };
+        wait_for(fresh, |(passed_ms, it)| it.mirrors.iter().any(|it| (0..*passed_ms).contains(&it.offsets_age_ms)))
+            .await;
+    }
+
+    pub(super) async fn wait_for_topics(&self, holds: impl Fn(&DescribedTopic) -> bool) -> Vec<DescribedTopic> {
+        wait_for(async || self.describe().await, |it| !it.topics.is_empty() && it.topics.iter().all(&holds))
+            .await
+            .topics
+    }
+
+    /// Waits until the only partition of the mirror has failed.
+    pub(super) async fn wait_for_failure(&self, cause: MirrorFailureCause) -> DescribedPartition {
+        let has_failed = |topic: &DescribedTopic| topic.partitions.iter().any(|it| it.failure_cause == cause.code());
+        self.wait_for_topics(has_failed).await.remove(0).partitions.remove(0)
+    }
+}

@@ -1,0 +1,86 @@
+//! The former source gives up what it has beyond the failover, and follows the former mirror.
+
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
+
+use super::{EVENTS, TOPIC, mirror};
+use crate::mirroring::operator::UNCLEAN;
+use crate::mirroring::site::{ONE, Site, THREE, simulate, until, wait_for};
+
+async fn split(east: &Site<'_>, west: &Site<'_>) {
+    mirror(east, west, &[], &["shared"]).await;
+    west.fail_over().await;
+    east.write(EVENTS, &["x", "y", "z"]).await;
+    west.write(EVENTS, &["new"]).await;
+}
+
+#[test]
+fn replica_that_misses_the_truncation_leads_afterwards() {
+    for is_clean in [true, false] {
+        simulate(1, [THREE, ONE], async |east, west| {
+            split(east, west).await;
+            east.place(EVENTS, &[2, 3]).await;
+            east.kill(3);
+            east.reverse(west, 1, true).await;
+            east.wait_for_topics(|topic| topic.has_caught_up).await;
+            if is_clean {
+                east.start(3).await;
+                east.place(EVENTS, &[3, 2]).await;
+            } else {
+                east.kill(2);
+                east.start(3).await;
+                east.make_leader(EVENTS, 3, UNCLEAN).await;
+                east.wait_for_failure(MirrorFailureCause::Diverged).await;
+                east.try_to(MirrorOperation::Recover).await.unwrap();
+                east.start(2).await;
+            }
+            east.wait_for_copy(west, EVENTS).await;
+            west.make_read_only(&[TOPIC]).await;
+            east.cut_over().await;
+            east.write(EVENTS, &["home"]).await;
+            assert_eq!(east.read(EVENTS).await.values(), ["shared", "new", "home"]);
+            // The standby follows again, and has nothing to give up.
+            west.reverse(east, 1, false).await;
+            west.wait_for_copy(east, EVENTS).await;
+        });
+    }
+}
+
+#[test]
+fn reversal_truncates_nothing_without_a_confirmation() {
+    simulate(2, [ONE, ONE], async |east, west| {
+        split(east, west).await;
+        east.reverse(west, 1, false).await;
+        assert_eq!(east.wait_for_failure(MirrorFailureCause::Diverged).await.recovery_offset, 1);
+        assert_eq!(east.read(EVENTS).await.values(), ["shared", "x", "y", "z"]);
+    });
+}
+
+#[test]
+fn former_source_that_starts_behind_the_failover_gets_all_new_records() {
+    for start in [3, 4] {
+        simulate(3, [THREE, ONE], async |east, west| {
+            split(east, west).await;
+            west.write(EVENTS, &["newer", "newest"]).await;
+            until(async || east.delete_records(EVENTS, start).await).await;
+            east.reverse(west, 1, true).await;
+            for replicas in [[2, 3, 1], [3, 1, 2]] {
+                wait_for(async || east.read(EVENTS).await, |it| it.values().ends_with(&["new", "newer", "newest"]))
+                    .await;
+                east.place(EVENTS, &replicas).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn offset_among_the_truncated_records_does_not_skip_the_new_ones() {
+    simulate(4, [ONE, ONE], async |east, west| {
+        split(east, west).await;
+        until(async || east.commit("readers", EVENTS, 4).await).await;
+        until(async || west.commit("readers", EVENTS, 1).await).await;
+        east.reverse(west, 1, true).await;
+        west.make_read_only(&[TOPIC]).await;
+        east.cut_over().await;
+        assert_eq!(east.offset("readers", EVENTS).await, 1);
+    });
+}

@@ -1,0 +1,73 @@
+//! A mirror begins where its source begins.
+
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
+
+use super::{EVENTS, TOPIC, catch_up, mirror, unnoticed};
+use crate::mirroring::site::{ONE, THREE, simulate, until, wait_for};
+
+#[test]
+fn first_copy_begins_within_a_batch_or_at_the_end_of_an_empty_log() {
+    for start in [2, 4] {
+        simulate(1, [ONE, THREE], async |east, west| {
+            east.create_topic(TOPIC, 1, &[]).await;
+            east.write(EVENTS, &["a"]).await;
+            east.send(EVENTS, None, &["b", "c", "d"]).await.unwrap();
+            east.delete_records(EVENTS, start).await.unwrap();
+            catch_up(east, west).await;
+            for replicas in [[2, 3, 1], [3, 1, 2]] {
+                west.place(EVENTS, &replicas).await;
+                east.write(EVENTS, &["next"]).await;
+                assert_eq!(west.wait_for_copy(east, EVENTS).await.start, start);
+            }
+        });
+    }
+}
+
+#[test]
+fn log_start_of_an_idle_partition_follows_through_changes_of_leaders() {
+    simulate(2, [THREE, THREE], async |east, west| {
+        mirror(east, west, &[], &["a", "b", "c"]).await;
+        for (start, replicas) in [(1, [2, 3, 1]), (2, [3, 1, 2]), (3, [1, 2, 3])] {
+            until(async || east.delete_records(EVENTS, start).await).await;
+            if start > 1 {
+                east.place(EVENTS, &replicas).await;
+                west.place(EVENTS, &replicas).await;
+            }
+            assert_eq!(west.wait_for_copy(east, EVENTS).await.start, start);
+        }
+        east.write(EVENTS, &["d"]).await;
+        assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["d"]);
+    });
+}
+
+#[test]
+fn mirror_that_retention_has_overtaken_keeps_its_records_until_it_is_recovered() {
+    simulate(3, [ONE, THREE], async |east, west| {
+        mirror(east, west, &[("retention.bytes", "100"), ("segment.ms", "1")], &["old"]).await;
+        let overtake = async {
+            east.write(EVENTS, &["missed", "x", "y"]).await;
+            wait_for(async || east.read(EVENTS).await, |log| log.start == 2).await;
+        };
+        unnoticed(east, west, true, overtake).await;
+        assert_eq!(west.wait_for_failure(MirrorFailureCause::Overtaken).await.recovery_offset, 2);
+        west.wait_for_offsets().await;
+        assert_eq!(west.read(EVENTS).await.values(), ["old"]);
+        west.try_to(MirrorOperation::Recover).await.unwrap();
+        assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["x", "y"]);
+    });
+}
+
+#[test]
+fn copied_retention_applies_only_after_the_stop() {
+    simulate(4, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[("retention.ms", "8000")], &["old"]).await;
+        east.kill(1);
+        // Once the record of this topic has expired, the older one would have, too.
+        west.create_topic("own", 1, &[("retention.ms", "8000")]).await;
+        west.write(("own", 0), &["younger"]).await;
+        wait_for(async || west.read(("own", 0)).await, |log| log.start == 1).await;
+        assert_eq!(west.read(EVENTS).await.values(), ["old"]);
+        west.fail_over().await;
+        wait_for(async || west.read(EVENTS).await, |log| log.start > 0).await;
+    });
+}
