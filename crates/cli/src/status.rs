@@ -3,6 +3,7 @@
 
 mod explanations;
 mod migration;
+mod mirrors;
 mod overview;
 mod report;
 mod steps;

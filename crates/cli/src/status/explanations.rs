@@ -206,6 +206,12 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(Str
         output
             .line(id.map_or_else(|| "no transaction is open".to_owned(), |id| format!("{id} has no open transaction")));
     }
+    if id.is_none()
+        && admin.list_mirrors().await.is_ok_and(|it| it.by_name.values().any(|it| it.current_lag().is_some()))
+    {
+        output.paragraph();
+        output.line("transactions in mirror topics are not listed: their coordinators are at the source");
+    }
     if let Err(error) = &held {
         output.paragraph();
         output.line(format_args!("the waiting groups are not known: {}", error.message()));

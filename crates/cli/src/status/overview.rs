@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use dohle_client::admin::{ClusterHealth, HiddenPart};
+use dohle_client::admin::{ClusterHealth, Finding, HiddenPart};
 use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
@@ -45,9 +45,10 @@ impl Overview {
         self.migration.as_ref().map(migration::waiting).unwrap_or_default()
     }
 
-    /// The first reason to wait.
+    /// The first reason to wait. A mirror is none, because nodes must be able to restart while its source is down.
     fn obstacle(&self) -> Option<String> {
-        let finding = findings(&self.health, &self.waiting_voters()).first().map(ToString::to_string);
+        let findings = findings(&self.health, &self.waiting_voters());
+        let finding = findings.iter().find(|it| !matches!(it, Finding::Mirror(_))).map(ToString::to_string);
         finding
             .or_else(|| migration::obstacle(self.migration.as_ref()?))
             .or_else(|| unknown_transactions(&self.health).next())
@@ -88,6 +89,7 @@ fn tell(text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::mirrors::tests::mirroring;
     use crate::status::report::tests::{healthy, two_sites};
 
     fn overview(health: ClusterHealth) -> Overview {
@@ -98,6 +100,12 @@ mod tests {
     fn report_begins_with_its_cluster_and_its_time() {
         let (text, _) = overview(healthy()).shown();
         assert!(text.starts_with("cluster c as of 2") && text.contains(" UTC\n\nBROKER"), "{text}");
+    }
+
+    #[test]
+    fn source_of_mirrors_is_not_waited_for() {
+        let overview = overview(mirroring(|mirror, _| mirror.source_problem = Some("refused".to_owned())));
+        assert_eq!((overview.shown().1, overview.obstacle()), (false, None));
     }
 
     #[test]

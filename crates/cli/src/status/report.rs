@@ -58,6 +58,7 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     text.push_str(&streams_groups(cluster));
     text.push_str(&share_groups(cluster));
     text.push_str(&super::tiering::section(cluster));
+    text.push_str(&super::mirrors::section(&cluster.mirrors));
     unknown_transactions(cluster).for_each(|line| text.push_str(&format!("{}\n", printable(&line))));
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
@@ -246,6 +247,7 @@ pub(super) mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
+    use dohle_client::admin::mirrors::Mirrors;
     use dohle_client::admin::{
         BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, HiddenPart, PartitionHealth, QuorumInfo,
         RemoteStorage, ReplicaInfo, ReplicaState,
@@ -285,6 +287,7 @@ pub(super) mod tests {
         let property = "transaction.state.log.replication.factor";
         ClusterHealth {
             id: "c".to_owned(),
+            examined_at_ms: NOW_MS,
             brokers: vec![broker(1, state), broker(2, BrokerState::default()), broker(3, BrokerState::default())],
             quorum: Some(Ok(QuorumInfo { leader_id: 1, voters: vec![voter(1, NOW_MS)], ..Default::default() })),
             topics: 1,
@@ -295,6 +298,7 @@ pub(super) mod tests {
             stuck_transactions: Vec::new(),
             silent_on_transactions: Vec::new(),
             remote_storage: RemoteStorage::default(),
+            mirrors: Mirrors::default(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }

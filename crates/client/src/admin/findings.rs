@@ -10,7 +10,7 @@ use dohle_seams::reserve_bytes;
 
 use super::{
     BrokerCondition, BrokerDown, BrokerRequirement, ClusterHealth, HiddenPart, Liveness, LogDirDescription,
-    OpenTransaction, PartitionHealth, QuorumInfo, TieringFinding, counted,
+    MirrorFinding, OpenTransaction, PartitionHealth, QuorumInfo, TieringFinding, counted,
 };
 use crate::cluster::Node;
 use crate::fetcher::PartitionName;
@@ -85,6 +85,8 @@ pub enum Finding {
     },
     /// Something is wrong with tiered storage.
     Tiering(TieringFinding),
+    /// Something is wrong with a mirror.
+    Mirror(MirrorFinding),
     /// Something needs more brokers than are up.
     TooFewBrokers {
         /// What needs them.
@@ -157,6 +159,7 @@ impl Finding {
             | Self::TransactionsStuck(_)
             | Self::TooFewBrokers { .. } => Severity::Critical,
             Self::Tiering(finding) => finding.severity(),
+            Self::Mirror(finding) => finding.severity(),
         }
     }
 
@@ -198,6 +201,7 @@ impl Finding {
                 "Correct this before a record fails, or change the group's errors.deadletterqueue.topic.name."
             }
             Self::Tiering(finding) => finding.advice(),
+            Self::Mirror(finding) => finding.advice(),
             Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
         }
     }
@@ -248,6 +252,7 @@ impl fmt::Display for Finding {
                 write!(f, "the dead-letter topic of {group} is wrong: {reason}")
             }
             Self::Tiering(finding) => write!(f, "{finding}"),
+            Self::Mirror(finding) => write!(f, "{finding}"),
             Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, up } => {
                 let verb = if *up == 1 { "is" } else { "are" };
                 write!(f, "{consequence}: {property} is {brokers}, and {} {verb} up", counted(*up, "broker"))
@@ -271,6 +276,7 @@ impl fmt::Display for HiddenPart {
             Self::LogDirs => "log directories: needs Describe on the cluster",
             Self::Controllers => "controllers: needs Describe on the cluster",
             Self::ShareGroups => "the work of share groups: needs Describe on the cluster",
+            Self::Mirrors => "mirrors, if there are any: needs Describe on the cluster",
             Self::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
             Self::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
         })
@@ -342,7 +348,7 @@ impl PartitionHealth {
 
 impl ClusterHealth {
     /// What is wrong, as far as the client may see it: first with brokers, then with controllers, partitions,
-    /// transactions and settings.
+    /// transactions, settings and mirrors.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let liveness = self.liveness();
@@ -369,6 +375,8 @@ impl ClusterHealth {
         let up = self.brokers.iter().filter(|it| liveness.condition(it.node.id) != BrokerCondition::Down).count();
         let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
         findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));
+        let mirrors = self.mirrors.by_name.values();
+        findings.extend(mirrors.flat_map(|mirror| mirror.troubles(self.examined_at_ms)).map(Finding::Mirror));
         findings
     }
 

@@ -1,15 +1,20 @@
 //! Collects what shows whether a cluster is healthy, from Kafka's own requests to its brokers, and Dohle's for
-//! share groups and tiered storage.
+//! share groups, tiered storage and mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_balancer::Racks;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
-use dohle_protocol::messages::{DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest};
+use dohle_protocol::messages::{
+    DescribeMirrorsResponse, DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest,
+};
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
 use futures_util::future::{join, join_all};
 
 use super::findings::racks;
+use super::mirrors::Mirrors;
 use super::{
     Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Liveness, LogDirDescription, NotReadyCause,
     OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers, only,
@@ -35,6 +40,8 @@ const BLOCKING_RECORDS_MAX: i32 = 3;
 pub struct ClusterHealth {
     /// The cluster id.
     pub id: String,
+    /// When it was examined, in milliseconds since 1970.
+    pub examined_at_ms: i64,
     /// All registered brokers, ordered by id.
     pub brokers: Vec<BrokerHealth>,
     /// The metadata quorum, or why it is not known. `None` if the client may not see it.
@@ -57,6 +64,8 @@ pub struct ClusterHealth {
     pub silent_on_transactions: UnansweredBrokers,
     /// The buckets and the tiered topics of the brokers that have answered.
     pub remote_storage: RemoteStorage,
+    /// The mirrors, as the brokers that have answered know them.
+    pub mirrors: Mirrors,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
     /// What the client may not see.
@@ -72,6 +81,8 @@ pub enum HiddenPart {
     Controllers,
     /// Needs Describe on the cluster.
     ShareGroups,
+    /// Needs Describe on the cluster.
+    Mirrors,
     /// Needs DescribeConfigs on the cluster.
     BrokerConfigs,
     /// Needs DescribeConfigs on each topic.
@@ -145,6 +156,7 @@ struct BrokerAnswers {
     hidden: BTreeSet<HiddenPart>,
     has_share_groups: bool,
     remote_storage: DescribeRemoteStorageResponse,
+    mirrors: Option<DescribeMirrorsResponse>,
     waiting_streams_groups: Vec<String>,
 }
 
@@ -156,7 +168,7 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with seven requests, and one more for streams groups that are not ready.
+    /// Asks each broker once, with eight requests, and one more for streams groups that are not ready.
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
@@ -193,11 +205,12 @@ impl Admin {
         let is_settled = |topic: &str| exists(topic) || (topic == SHARE_GROUP_STATE && !has_share_groups);
         let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(is_settled)).collect();
         let (mut brokers, mut requirements, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
-        let mut remote_storage = RemoteStorage::default();
+        let (mut remote_storage, mut mirrors) = (RemoteStorage::default(), Vec::new());
         for (node, answers) in examined {
             let state = answers.map(|answers| {
                 hidden.extend(answers.hidden);
                 remote_storage.add(node.id, answers.remote_storage);
+                mirrors.extend(answers.mirrors);
                 waiting.extend(answers.waiting_streams_groups);
                 requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
                     Some(BrokerRequirement { consequence, property, brokers: number(&answers.configs, property)? })
@@ -208,6 +221,7 @@ impl Admin {
         }
         let mut health = ClusterHealth {
             id: liveness.id.clone(),
+            examined_at_ms: LiveClock.now_ms(),
             brokers,
             quorum: liveness.quorum.clone(),
             topics,
@@ -218,6 +232,7 @@ impl Admin {
             stuck_transactions: Vec::new(),
             silent_on_transactions: Vec::new(),
             remote_storage,
+            mirrors: Mirrors::merge(mirrors),
             requirements,
             hidden,
         };
@@ -281,7 +296,9 @@ impl Admin {
             Detail::Brief => self.describe_disks_of(id).await,
         };
         answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
-        answers.remote_storage = self.remote_storage_of(id).await?;
+        let (remote_storage, mirrors) = join(self.remote_storage_of(id), self.mirrors_of(id)).await;
+        answers.remote_storage = remote_storage?;
+        answers.mirrors = visible(mirrors, HiddenPart::Mirrors, &mut answers.hidden)?;
         // Without a permission, this lists fewer groups.
         for group in self.list_groups_of(id, &[], &[]).await? {
             answers.has_share_groups |= group.group_type.eq_ignore_ascii_case("share");

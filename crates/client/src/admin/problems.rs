@@ -66,6 +66,9 @@ impl ClusterHealth {
             Finding::Tiering(TieringFinding::UploadsOverdue(..)) => {
                 matches!(problem.causes[0], Finding::Tiering(TieringFinding::BucketUnusable(..)))
             }
+            Finding::Mirror(finding) => {
+                matches!(&problem.causes[0], Finding::Mirror(cause) if finding.results_from(cause))
+            }
             _ if brokers.is_empty() => false,
             Finding::ControllerSilent(voter) => problem.is_about_absence() && brokers.contains(&voter.id),
             Finding::TooFewBrokers { requirement, .. } => {

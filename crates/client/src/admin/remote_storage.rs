@@ -8,12 +8,9 @@ use dohle_protocol::messages::describe_remote_storage_response::RemoteEntry;
 use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 
 use super::own_apis::time_in;
-use super::{Admin, Severity, UnansweredBrokers, counted};
+use super::{Admin, Severity, UnansweredBrokers, counted, named};
 use crate::cluster::Route;
 use crate::errors::ClientError;
-
-/// The number of topics or brokers that a finding names.
-const NAMED_MAX: usize = 5;
 
 /// What the brokers say about tiered storage. It is empty in a cluster without that.
 #[derive(Clone, Debug, Default)]
@@ -252,16 +249,6 @@ impl fmt::Display for TieringFinding {
                 write!(f, "the backups of {} are behind: {reason}", named("broker", ids))
             }
         }
-    }
-}
-
-/// Such as "brokers 1, 2".
-fn named(noun: &str, items: &[impl ToString]) -> String {
-    let first = Vec::from_iter(items.iter().take(NAMED_MAX).map(ToString::to_string)).join(", ");
-    match items.len() {
-        1 => format!("{noun} {first}"),
-        ..=NAMED_MAX => format!("{noun}s {first}"),
-        count => format!("{noun}s {first} and {} more", count - NAMED_MAX),
     }
 }
 

@@ -1,0 +1,298 @@
+//! Decides what is wrong with mirrors, and asks for what the console and `dohle status` need to know about them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use dohle_protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+
+use super::mirrors::{
+    MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic, Mirrors,
+};
+use super::phrases::named;
+use super::{Admin, Severity, counted, rounded_time};
+use crate::cluster::Route;
+use crate::errors::ClientError;
+
+/// After a longer silence of the source, its last end offset says nothing about the lag.
+const CONTACT_AGE_MAX: Duration = Duration::from_secs(30);
+/// Records and offsets may be so far behind. The alert rules have the same limit.
+const LAG_MAX: Duration = Duration::from_mins(5);
+/// A stop that takes longer hangs.
+const STOP_MAX_MS: i64 = 60_000;
+
+/// A problem of a mirror. It is displayed as one line without a full stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorFinding {
+    /// The name of the mirror.
+    pub mirror: String,
+    /// What is wrong with it.
+    pub trouble: MirrorTrouble,
+}
+
+/// What can be wrong with a mirror. Partitions are named like `orders-0`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MirrorTrouble {
+    /// The mirror coordinator cannot use the source, for this reason.
+    SourceUnusable(String),
+    /// These partitions have failed for the same cause.
+    Failed {
+        /// Their names.
+        partitions: Vec<String>,
+        /// What has happened to the first one.
+        reason: String,
+        /// What an operator can do.
+        remedy: &'static str,
+    },
+    /// These partitions copy nothing although their leaders keep trying, the first one for this reason.
+    Stalled(Vec<String>, String),
+    /// These topics have caught up once, and are now behind by up to this time.
+    Behind(Vec<String>, Duration),
+    /// The copied offsets have at least this age.
+    OffsetsOld(Duration),
+    /// The mirror coordinator has so many errors, of which this is the first.
+    Incomplete(usize, String),
+    /// These topics have been stopping for too long.
+    StopHangs(Vec<String>),
+    /// The source has so many offsets beyond the ends of these stopped topics.
+    Uncopied(Vec<String>, i64),
+}
+
+impl MirrorFinding {
+    /// Whether clients are affected.
+    #[must_use]
+    pub fn severity(&self) -> Severity {
+        match self.trouble {
+            MirrorTrouble::Failed { .. } | MirrorTrouble::StopHangs(_) | MirrorTrouble::Uncopied(..) => {
+                Severity::Critical
+            }
+            _ => Severity::Warning,
+        }
+    }
+
+    /// What an operator can do, in whole sentences.
+    #[must_use]
+    pub fn advice(&self) -> &'static str {
+        match self.trouble {
+            MirrorTrouble::SourceUnusable(_) => {
+                "Check the source, the network and the login. If the source is lost, `dohle mirror stop --force` fails over."
+            }
+            MirrorTrouble::Failed { remedy, .. } => remedy,
+            MirrorTrouble::Stalled(..) => {
+                "The leaders keep trying. `dohle mirror describe` has the reason of each partition."
+            }
+            MirrorTrouble::Behind(..) => {
+                "A failover would lose these records. Check the bandwidth, the quotas at the source, and \
+                 mirror.replication.throttled.rate."
+            }
+            MirrorTrouble::OffsetsOld(_) => {
+                "After a failover, groups would repeat their work since then. Offsets wait for the records, and for \
+                 transactions that are open at the source."
+            }
+            MirrorTrouble::Incomplete(..) => "`dohle mirror describe` lists all that is left out.",
+            MirrorTrouble::StopHangs(_) => {
+                "Producers are refused until each partition has a leader and enough in-sync replicas, and all brokers \
+                 that are not fenced answer."
+            }
+            MirrorTrouble::Uncopied(..) => {
+                "Move the producers that still write to the source, and save these records. `dohle mirror delete` ends \
+                 the comparison."
+            }
+        }
+    }
+
+    /// Whether it ends with another finding.
+    #[must_use]
+    pub fn results_from(&self, cause: &Self) -> bool {
+        use MirrorTrouble::{Behind, Incomplete, OffsetsOld, SourceUnusable, Stalled};
+        self.mirror == cause.mirror
+            && matches!(
+                (&cause.trouble, &self.trouble),
+                (SourceUnusable(_), Stalled(..) | Behind(..) | OffsetsOld(_) | Incomplete(..))
+                    | (Stalled(..) | Behind(..), OffsetsOld(_))
+            )
+    }
+}
+
+impl fmt::Display for MirrorFinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match &self.trouble {
+            MirrorTrouble::SourceUnusable(reason) => format!("cannot use its source: {reason}"),
+            MirrorTrouble::Failed { partitions, reason, .. } => {
+                format!("has failed in {}: {reason}", named("partition", partitions))
+            }
+            MirrorTrouble::Stalled(names, reason) => {
+                format!("copies nothing in {}: {reason}", named("partition", names))
+            }
+            MirrorTrouble::Behind(names, lag) => {
+                format!("is {} behind in {}", rounded_time(*lag), named("topic", names))
+            }
+            MirrorTrouble::OffsetsOld(age) => {
+                format!("lacks the groups' offsets of at least the last {}", rounded_time(*age))
+            }
+            MirrorTrouble::Incomplete(1, error) => format!("has an error: {error}"),
+            MirrorTrouble::Incomplete(count, first) => format!("has {count} errors, such as: {first}"),
+            MirrorTrouble::StopHangs(names) => format!("has not finished the stop of {}", named("topic", names)),
+            MirrorTrouble::Uncopied(names, count) => {
+                format!(
+                    "has stopped {}, but the source has up to {}",
+                    named("topic", names),
+                    counted(*count, "more record")
+                )
+            }
+        };
+        write!(f, "mirror {} {}", self.mirror, text.trim_end_matches('.'))
+    }
+}
+
+impl MirrorDescription {
+    /// Whether it is meant to copy anything now.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.state == Some(MirrorState::Mirroring) || self.topics.values().any(is_mirroring)
+    }
+
+    /// Whether the first copy of a topic is under way.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        self.topics.values().any(|topic| is_mirroring(topic) && !topic.has_caught_up)
+    }
+
+    /// The lag of its mirrored and paused topics, as in [`MirrorLag::current`]. `None` if it has no such topic.
+    #[must_use]
+    pub fn current_lag(&self) -> Option<MirrorLag> {
+        let topics = || self.topics.values().filter(|topic| topic.follows_source());
+        topics().next().map(|_| MirrorLag::current(topics().flat_map(|topic| topic.partitions.values())))
+    }
+
+    /// What is wrong at `now_ms` since 1970, with causes before their consequences. A pause and the first copy are
+    /// intended, and so no findings.
+    #[must_use]
+    pub fn troubles(&self, now_ms: i64) -> Vec<MirrorFinding> {
+        let mut troubles = self.failed();
+        if self.is_active() {
+            let source = self.source_problem.clone().map(MirrorTrouble::SourceUnusable);
+            troubles.extend(
+                [source, self.stalled(), self.behind(), self.old_offsets(), self.errors()].into_iter().flatten(),
+            );
+        }
+        let hanging = self.topics_with(|topic| {
+            let is_late = now_ms.saturating_sub(topic.changed_at_ms) > STOP_MAX_MS;
+            (topic.state == Some(MirrorState::Stopping) && is_late).then_some(())
+        });
+        troubles.extend((!hanging.0.is_empty()).then_some(MirrorTrouble::StopHangs(hanging.0)));
+        let (names, counts) = self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
+        troubles.extend(counts.into_iter().reduce(i64::saturating_add).map(|sum| MirrorTrouble::Uncopied(names, sum)));
+        troubles.into_iter().map(|trouble| MirrorFinding { mirror: self.name.clone(), trouble }).collect()
+    }
+
+    fn failed(&self) -> Vec<MirrorTrouble> {
+        let mut by_cause = BTreeMap::new();
+        for (topic, index, failure) in self.failures() {
+            by_cause.entry(failure.cause).or_insert((failure, Vec::new())).1.push(format!("{topic}-{index}"));
+        }
+        let troubles = by_cause.into_values().map(|(first, partitions)| MirrorTrouble::Failed {
+            partitions,
+            reason: first.message.clone(),
+            remedy: first.remedy(),
+        });
+        troubles.collect()
+    }
+
+    fn stalled(&self) -> Option<MirrorTrouble> {
+        let copied = self.partitions().filter(|(topic, ..)| is_mirroring(&self.topics[*topic]));
+        let (reasons, names): (Vec<_>, Vec<_>) =
+            copied.filter_map(|(topic, index, it)| Some((it.stall()?, format!("{topic}-{index}")))).unzip();
+        Some(MirrorTrouble::Stalled(names, reasons.into_iter().next()?))
+    }
+
+    fn behind(&self) -> Option<MirrorTrouble> {
+        let (names, lags) = self.topics_with(|topic| {
+            let lags = topic.partitions.values().filter(|it| it.failure.is_none()).filter_map(|it| it.lag_time);
+            lags.max().filter(|lag| is_mirroring(topic) && topic.has_caught_up && *lag > LAG_MAX)
+        });
+        Some(MirrorTrouble::Behind(names, lags.into_iter().max()?))
+    }
+
+    fn old_offsets(&self) -> Option<MirrorTrouble> {
+        // A new coordinator does not know when its predecessor has copied them.
+        let has_begun = !self.is_catching_up() || self.topics.values().any(|topic| topic.has_caught_up);
+        let age = self.offsets_age.or(self.coordinating_time);
+        age.filter(|age| has_begun && *age > LAG_MAX).map(MirrorTrouble::OffsetsOld)
+    }
+
+    fn errors(&self) -> Option<MirrorTrouble> {
+        let errors = || self.findings.iter().filter(|it| it.severity == MirrorSeverity::Error);
+        Some(MirrorTrouble::Incomplete(errors().count(), errors().next()?.message.clone()))
+    }
+
+    /// The names of the topics that have a value, and these values.
+    fn topics_with<T>(&self, value: impl Fn(&MirroredTopic) -> Option<T>) -> (Vec<String>, Vec<T>) {
+        self.topics.iter().filter_map(|(name, topic)| value(topic).map(|it| (name.clone(), it))).unzip()
+    }
+}
+
+fn is_mirroring(topic: &MirroredTopic) -> bool {
+    topic.state == Some(MirrorState::Mirroring)
+}
+
+impl MirroredPartition {
+    /// Why it copies nothing although it has not failed. This means nothing after a pause or a stop.
+    #[must_use]
+    pub fn stall(&self) -> Option<String> {
+        let silence = self.contact_age.filter(|age| self.failure.is_none() && *age > CONTACT_AGE_MAX);
+        self.problem
+            .clone()
+            .or_else(|| Some(format!("The last fetch from the source was {} ago.", rounded_time(silence?))))
+    }
+}
+
+impl MirrorLag {
+    /// The lag of these partitions together. That in records is unknown if one of them has lost touch with the source.
+    #[must_use]
+    pub fn current<'a>(mut partitions: impl Iterator<Item = &'a MirroredPartition> + Clone) -> Self {
+        let lag = Self::of(partitions.clone());
+        Self { records: lag.records.filter(|_| partitions.all(|it| it.stall().is_none())), ..lag }
+    }
+}
+
+impl Mirrors {
+    /// Whether a topic takes its records from a source, or has not finished its stop.
+    #[must_use]
+    pub fn is_copy(&self, topic: &str) -> bool {
+        self.topic(topic).is_some_and(|(_, topic)| topic.state != Some(MirrorState::Stopped))
+    }
+
+    /// Whether producers cannot write to a topic.
+    #[must_use]
+    pub fn is_read_only(&self, topic: &str) -> bool {
+        self.is_copy(topic) || self.read_only_topics.contains(topic)
+    }
+}
+
+impl Admin {
+    /// The mirrors and the states of their topics without any lag, from one broker. Apache Kafka has none.
+    /// Needs Describe on the cluster.
+    pub async fn list_mirrors(&self) -> Result<Mirrors, ClientError> {
+        let request = DescribeMirrorsRequest { names: None, include_partitions: false };
+        Ok(Mirrors::merge([self.ask_about_mirrors(Route::Any, &request).await?]))
+    }
+
+    /// What one broker knows, which is nothing if it lacks the API.
+    pub(super) async fn mirrors_of(&self, broker: i32) -> Result<DescribeMirrorsResponse, ClientError> {
+        let request = DescribeMirrorsRequest { names: None, include_partitions: true };
+        self.ask_about_mirrors(Route::Node(broker), &request).await
+    }
+
+    async fn ask_about_mirrors(
+        &self,
+        route: Route,
+        request: &DescribeMirrorsRequest,
+    ) -> Result<DescribeMirrorsResponse, ClientError> {
+        let cluster = self.cluster.operation("describeMirrors");
+        match cluster.ask(route, request, |it| ClientError::check(it.error_code, None)).await {
+            Err(ClientError::Unsupported(_)) => Ok(DescribeMirrorsResponse::default()),
+            answer => answer,
+        }
+    }
+}
