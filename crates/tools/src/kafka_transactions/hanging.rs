@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::Write;
 
 use clap::Args;
+use dohle_client::admin::mirrors::Mirrors;
 use dohle_client::admin::{ProducerState, all, only};
 use dohle_client::{Admin, PartitionName};
 
@@ -31,6 +32,14 @@ pub(super) struct Search {
     max_transaction_timeout: i32,
 }
 
+/// A user who may not see the mirrors can still search and abort, as in Apache Kafka.
+async fn visible_mirrors(admin: &Admin) -> Result<Mirrors, Failure> {
+    match admin.list_mirrors().await {
+        Err(error) if error.is_authorization_failure() => Ok(Mirrors::default()),
+        listed => listed.map_err(failed_to("list mirrors")),
+    }
+}
+
 impl Search {
     pub(super) async fn run(self, admin: &Admin, out: &mut dyn Write) -> Result<(), Failure> {
         let partitions = self.partitions(admin).await?;
@@ -38,8 +47,17 @@ impl Search {
         let producers = producers.map_err(failed_to("describe producers"))?;
         let now = now_ms();
         let before = now - i64::from(self.max_transaction_timeout) * MINUTE_MS;
-        let open =
+        let mut open =
             admin.find_hanging_transactions(producers, before).await.map_err(failed_to("describe transactions"))?;
+        // No coordinator of this cluster knows a copied transaction, so each one would seem to hang.
+        let mirrors = visible_mirrors(admin).await?;
+        let copied = open.extract_if(.., |((topic, _), _)| mirrors.is_copy(topic));
+        for topic in copied.map(|((topic, _), _)| topic).collect::<BTreeSet<_>>() {
+            writeln!(
+                std::io::stderr(),
+                "The mirror topic {topic} has an open transaction. Look for it at the source."
+            )?;
+        }
         let mut table = Table::new([
             "Topic",
             "Partition",
@@ -106,6 +124,10 @@ pub(super) struct Abort {
 
 impl Abort {
     pub(super) async fn run(self, admin: &Admin) -> Result<(), Failure> {
+        // The leader of a mirror would confirm the marker, and drop it.
+        if visible_mirrors(admin).await?.is_copy(&self.partition.name().0) {
+            return Err(Failure::text("The topic is a mirror. Abort the transaction at its source."));
+        }
         let producer = self.producer(admin).await?;
         let step = format!("abort transaction of producer {}", producer.producer_id);
         admin.abort_transaction(&self.partition.name(), &producer).await.map_err(failed_to(step))
