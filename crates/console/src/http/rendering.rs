@@ -110,6 +110,7 @@ fn frame(visit: &Visit) -> Frame<'_> {
         user: visit.user(),
         is_locked: viewer.is_none(),
         is_read_only: visit.is_read_only(),
+        has_mirrors: viewer.is_some_and(Viewer::has_mirrors),
         notice,
         now_ms: visit.now_ms(),
     }

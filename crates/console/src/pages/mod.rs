@@ -6,6 +6,7 @@ mod changes;
 mod clients;
 mod groups;
 pub(crate) mod login;
+mod mirrors;
 mod outage;
 mod overview;
 mod quotas;
@@ -25,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
         records::routes(),
         groups::routes(),
         transactions::routes(),
+        mirrors::routes(),
         acls::routes(),
         users::routes(),
         quotas::routes(),

@@ -64,12 +64,14 @@ async fn state(request: &Request) -> Markup {
             return ui::notice(Tone::Bad, "The cluster does not answer", advice);
         }
     };
+    request.viewer().note_mirrors(&cluster.mirrors);
     html! {
         (health::findings(request, &cluster))
         (super::tiering::rehearsal(&cluster.remote_storage))
         (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures(&cluster)) }))
         (activity.charts(request, &cluster))
         (health::nodes(request, &cluster, &activity))
+        (super::mirrors::panel(request, &cluster.mirrors))
         @if let Some(moves) = &moves { (health::moves(request, &cluster, moves)) }
         (ui::columns(html! { (activity.busiest_topics(request)) (activity.groups_behind(request, &cluster)) }))
         (health::hidden_parts(&cluster))

@@ -17,6 +17,7 @@ use maud::{Markup, html};
 use self::report::Report;
 use self::rows::COLUMNS;
 use self::view::View;
+use super::mirrors;
 use super::topics::{self, Tab};
 use crate::http::{PageError, PageResult, Request, Response, Route};
 use crate::records::{EXPORT_LIMITS, Ending, Job, JobKind, Limits, Scan, Selector};
@@ -75,7 +76,7 @@ async fn list(request: Request) -> PageResult {
         Err(error) if error.status == StatusCode::FORBIDDEN => {
             let body = ui::notice(Tone::Bad, error.message, "Reading records needs the permission Read on the topic.");
             let page = topics::frame(&request, topic, Tab::Records, body);
-            return Ok(Response::Rejected(error.status, with_produce_button(page, &request)));
+            return Ok(Response::Rejected(error.status, with_produce_button(page, &request).await));
         }
         scanned => scanned?,
     };
@@ -90,12 +91,16 @@ async fn list(request: Request) -> PageResult {
     };
     let body = html! { (view::form(&request, None)) (scanned.report.head()) (table) (scanned.report.foot()) };
     let page = topics::frame(&request, topic, Tab::Records, body).script("records.js");
-    Ok(if scanned.is_internal { page } else { with_produce_button(page, &request) }.into())
+    Ok(if scanned.is_internal { page } else { with_produce_button(page, &request).await }.into())
 }
 
-fn with_produce_button(page: Page, request: &Request) -> Page {
+async fn with_produce_button(page: Page, request: &Request) -> Page {
     let form = request.url(&["topics", request.name("topic"), "produce"]);
-    if request.is_read_only() { page } else { page.action(ui::button(Emphasis::Primary, "Produce a record", form)) }
+    if can_produce(request).await { page.action(ui::button(Emphasis::Primary, "Produce a record", form)) } else { page }
+}
+
+async fn can_produce(request: &Request) -> bool {
+    !request.is_read_only() && !mirrors::topic::states(request).await.is_read_only(request.name("topic"))
 }
 
 async fn first_scan(cluster: Cluster, selector: Selector, view: View) -> Result<FirstScan, PageError> {

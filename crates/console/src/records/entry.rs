@@ -27,6 +27,8 @@ pub(crate) enum Content {
         is_commit: bool,
         producer_id: i64,
     },
+    /// The end of the records that a mirror has copied.
+    ProducerReset,
     /// A sentence that says why the offsets are left out.
     Unreadable(String),
 }
@@ -55,7 +57,7 @@ impl Entry {
     pub(super) fn size_bytes(&self) -> usize {
         match &self.content {
             Content::Record(stored) => size_of::<Self>() + memory_of(&stored.record),
-            Content::Marker { .. } | Content::Unreadable(_) => size_of::<Self>(),
+            Content::Marker { .. } | Content::ProducerReset | Content::Unreadable(_) => size_of::<Self>(),
         }
     }
 }

@@ -154,6 +154,10 @@ async fn write_entry(chunk: &mut Vec<u8>, entry: &Entry, selector: &mut Selector
             line.field("marker", &if *is_commit { "commit" } else { "abort" });
             line.field("producerId", producer_id);
         }
+        Content::ProducerReset => {
+            line.field("timestamp", &entry.timestamp_ms);
+            line.field("marker", &"producer-reset");
+        }
         Content::Unreadable(reason) => {
             line.field("lastOffset", &(entry.offsets.end - 1));
             line.field("error", reason);

@@ -190,7 +190,7 @@ impl Selector {
         if header.is_control() {
             let marker = TransactionMarker::decode(&batch.bytes);
             let marker = marker.map(|it| Content::Marker { is_commit: it.is_commit, producer_id: header.producer_id });
-            selected.entries.extend(marker.map(whole));
+            selected.entries.extend(marker.or(header.is_producer_reset().then_some(Content::ProducerReset)).map(whole));
             return selected;
         }
         records.retain(|record| offsets.contains(&record.offset));
@@ -381,6 +381,14 @@ mod tests {
             assert_eq!(select(selection.clone(), &aborted, 9).await.entries.len(), records);
             assert_eq!(select(selection, &marker, 9).await.entries.len(), markers);
         }
+    }
+
+    #[tokio::test]
+    async fn reset_of_mirrors_is_shown_only_with_the_markers() {
+        let reset = fetched(dohle_protocol::transactions::encode_producer_reset(0), None);
+        assert!(select(Selection::default(), &reset, 9).await.entries.is_empty());
+        let shown = select(Selection { visibility: Visibility::Markers, ..Selection::default() }, &reset, 9).await;
+        assert!(matches!(shown.entries[..], [Entry { content: Content::ProducerReset, .. }]));
     }
 
     #[tokio::test]

@@ -3,10 +3,12 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dohle_client::admin::Liveness;
+use dohle_client::admin::mirrors::Mirrors;
 use dohle_client::{Admin, ClientError, ClientKind, Cluster, Properties, PropertyError, Route};
 use dohle_protocol::messages::DescribeClientsRequest;
 use parking_lot::Mutex;
@@ -28,6 +30,7 @@ pub(crate) struct Viewer {
     properties: Properties,
     admin: Admin,
     is_dohle: OnceLock<bool>,
+    has_mirrors: AtomicBool,
     liveness: LivenessCache,
     last_request: Mutex<Instant>,
     notices: Mutex<VecDeque<(String, Notice)>>,
@@ -43,6 +46,7 @@ impl Viewer {
             admin: Admin::new(Cluster::new(&properties, CLIENT_ID, report)?),
             properties,
             is_dohle: OnceLock::new(),
+            has_mirrors: AtomicBool::new(false),
             liveness: LivenessCache::default(),
             last_request: Mutex::new(Instant::now()),
             notices: Mutex::default(),
@@ -89,6 +93,16 @@ impl Viewer {
         }
         let Ok(connection) = self.admin.cluster().operation("apiVersions").open(Route::Any).await else { return false };
         *self.is_dohle.get_or_init(|| connection.version_of::<DescribeClientsRequest>().is_ok())
+    }
+
+    /// Whether the last page that has asked for mirrors has found any. The navigation costs no request this way.
+    pub(crate) fn has_mirrors(&self) -> bool {
+        self.has_mirrors.load(Ordering::Relaxed)
+    }
+
+    /// Notes what a page has learnt about all mirrors.
+    pub(crate) fn note_mirrors(&self, mirrors: &Mirrors) {
+        self.has_mirrors.store(!mirrors.by_name.is_empty(), Ordering::Relaxed);
     }
 
     /// The viewer's one value of a type, which the first call creates. It is dropped when the session ends.

@@ -37,6 +37,7 @@ pub(crate) enum Section {
     Topics,
     Groups,
     Transactions,
+    Mirrors,
     Clients,
     Acls,
     Users,
@@ -44,12 +45,13 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Overview,
         Self::Brokers,
         Self::Topics,
         Self::Groups,
         Self::Transactions,
+        Self::Mirrors,
         Self::Clients,
         Self::Acls,
         Self::Users,
@@ -68,6 +70,7 @@ impl Section {
             Self::Topics => ("Topics", "/topics"),
             Self::Groups => ("Groups", "/groups"),
             Self::Transactions => ("Transactions", "/transactions"),
+            Self::Mirrors => ("Mirrors", "/mirrors"),
             Self::Clients => ("Clients", "/clients"),
             Self::Acls => ("ACLs", "/acls"),
             Self::Users => ("Users", "/users"),
@@ -163,6 +166,8 @@ pub(crate) struct Frame<'a> {
     /// Whether the viewer has yet to log in. The frame then has no navigation, and does not name the cluster.
     pub(crate) is_locked: bool,
     pub(crate) is_read_only: bool,
+    /// Whether the navigation has an entry for mirrors.
+    pub(crate) has_mirrors: bool,
     /// The outcome of the change that led here: a [`notice`], often with a
     /// [`command`](super::command()).
     pub(crate) notice: Option<Markup>,
@@ -245,7 +250,7 @@ fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
             a.brand href={ (prefix) "/" } { img src={ (prefix) "/assets/icon.svg" } alt="" width="22" height="22"; "Dohle" }
             @if !frame.is_locked {
                 nav aria-label="Sections" {
-                    @for section in Section::ALL {
+                    @for section in Section::ALL.into_iter().filter(|it| *it != Section::Mirrors || frame.has_mirrors) {
                         @let (label, path) = section.label_and_path();
                         a href={ (prefix) (path) } aria-current=[(current == Some(section)).then_some("true")] { (label) }
                     }

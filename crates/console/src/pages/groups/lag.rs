@@ -131,6 +131,7 @@ fn findings(group: &Group<'_>, deliveries: Option<&Result<ShareDeliveries, Clien
                 html! {
                     "Consumers with " code { "isolation.level=read_committed" } " wait there until the "
                     (ui::link(group.request.url(&["transactions"]), "transaction")) " ends."
+                    @if group.request.viewer().has_mirrors() { " In a mirror topic, it has to end at the source." }
                 },
             ))
         }

@@ -68,6 +68,7 @@ fn details(request: &Request, finding: &Finding) -> Option<Markup> {
             ui::link(request.url(&["topics"]).with("view", "unhealthy"), "Show the topics")
         }
         Finding::Tiering(_) => ui::link(brokers, "Show the brokers"),
+        Finding::Mirror(finding) => ui::link(request.url(&["mirrors", &finding.mirror]), "Show the mirror"),
         Finding::BrokerDown { .. }
         | Finding::BrokersUnreachable { .. }
         | Finding::ReportMissing { .. }

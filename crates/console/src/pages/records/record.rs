@@ -90,6 +90,9 @@ impl Place {
         match entry.content {
             Content::Record(stored) => Ok((stored, scan.selector)),
             Content::Marker { .. } => Err(PageError::not_found("This offset has the marker of a transaction.")),
+            Content::ProducerReset => {
+                Err(PageError::not_found("This offset has the marker with which a mirror has stopped."))
+            }
             Content::Unreadable(reason) => Err(PageError::new(StatusCode::BAD_GATEWAY, reason)),
         }
     }
@@ -109,6 +112,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             Content::Marker { is_commit, producer_id } => {
                 (ui::fact("Kind", rows::marker(*is_commit, *producer_id)), None)
             }
+            Content::ProducerReset => (ui::fact("Kind", rows::producer_reset()), None),
             Content::Unreadable(reason) => (ui::fact("Unreadable", ui::toned(Tone::Bad, reason)), None),
         };
         Ok((
@@ -118,7 +122,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         ))
     });
     let (facts, parts, is_internal) = reading.await?;
-    let can_send = parts.is_some() && !is_internal && !request.is_read_only();
+    let can_send = parts.is_some() && !is_internal && super::can_produce(&request).await;
     let body = html! {
         @if let Some(parts) = &parts { (parts) }
         (ui::panel("Details", ui::facts(facts)))

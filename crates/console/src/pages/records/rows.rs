@@ -37,6 +37,7 @@ pub(super) async fn cells(entry: &Entry, selector: &mut Selector, view: &View) -
     let (key, value) = match &entry.content {
         Content::Record(stored) => record_cells(stored, selector, &address).await,
         Content::Marker { is_commit, producer_id } => (ui::absent(), marker(*is_commit, *producer_id)),
+        Content::ProducerReset => (ui::absent(), producer_reset()),
         Content::Unreadable(reason) => {
             let offsets =
                 if first == last { String::new() } else { format!("Offsets {first} to {last} are left out. ") };
@@ -76,6 +77,10 @@ async fn record_cells(stored: &StoredRecord, selector: &mut Selector, address: &
 pub(super) fn marker(is_commit: bool, producer_id: i64) -> Markup {
     let text = if is_commit { "Commit marker" } else { "Abort marker" };
     html! { (ui::badge(Tone::Neutral, text)) " of producer " (ui::literal(producer_id)) }
+}
+
+pub(super) fn producer_reset() -> Markup {
+    html! { (ui::badge(Tone::Neutral, "Producer reset")) " A mirror has stopped here." }
 }
 
 pub(super) fn transaction(outcome: TransactionOutcome) -> Markup {

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{PartitionSizes, Rates, TieredAmounts, TieredLog, TopicDescription, TopicRates};
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use maud::{Markup, html};
 
 use super::{Health, ReplicationFactor, gap, gaps, is_covered};
 use crate::http::{PageError, PageResult, Request, Url};
-use crate::pages::{changes, tiering};
+use crate::pages::{changes, mirrors, tiering};
 use crate::ui::{self, Column, Emphasis, Listing, Page, Section, Table};
 
 /// The field of the query that asks for the table with sizes and rates, as a fragment.
@@ -38,7 +38,11 @@ impl View {
         match self {
             Self::Ordinary => !topic.description.is_internal,
             Self::Internal => topic.description.is_internal,
-            Self::Unhealthy => !topic.health.is_good() || topic.tiered.as_ref().is_some_and(tiering::needs_attention),
+            Self::Unhealthy => {
+                !topic.health.is_good()
+                    || topic.has_mirror_trouble
+                    || topic.tiered.as_ref().is_some_and(tiering::needs_attention)
+            }
         }
     }
 }
@@ -48,6 +52,8 @@ struct Topic {
     description: TopicDescription,
     health: Health,
     tiered: Option<TieredLog>,
+    mirror_badges: Markup,
+    has_mirror_trouble: bool,
 }
 
 impl Topic {
@@ -116,11 +122,15 @@ pub(super) async fn show(request: Request) -> PageResult {
             "The view of the topics must be \"internal\" or \"unhealthy\", or be left out.",
         ));
     };
-    let (all, remote) = join(request.admin().list_topics(), tiering::describe(request.admin(), None)).await;
+    let (all, remote, mirrored) =
+        join3(request.admin().list_topics(), tiering::describe(request.admin(), None), mirrors::describe(&request))
+            .await;
     let all: Vec<Topic> = all?
         .into_iter()
         .map(|(name, description)| Topic {
             tiered: remote.as_ref().ok().and_then(|remote| remote.topics.get(&name).cloned()),
+            mirror_badges: mirrored.as_ref().map(|it| mirrors::topic::badges(it, &name)).unwrap_or_default(),
+            has_mirror_trouble: mirrored.as_ref().is_ok_and(|it| mirrors::topic::needs_attention(it, &name)),
             name,
             health: Health::of(&description.partitions, |isr| request.confirms(isr)),
             description,
@@ -174,6 +184,7 @@ pub(super) async fn show(request: Request) -> PageResult {
             (gaps([
                 gap("Sizes", details.sizes.as_ref().map(|it| &it.unanswered)),
                 gap("Remote sizes", remote.as_ref().map(|it| &it.unanswered)),
+                gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered)).filter(|_| request.viewer().has_mirrors()),
                 details.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
             ]))
         }
@@ -226,6 +237,7 @@ fn table<'a>(
         [
             html! {
                 (ui::link(request.url(&["topics", &topic.name]), &topic.name)) " " (topic.health.badges())
+                (topic.mirror_badges)
                 @if let Some(log) = &topic.tiered { (tiering::badge(log)) }
             },
             ui::number(topic.description.partitions.len()),

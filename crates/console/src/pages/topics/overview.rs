@@ -14,7 +14,7 @@ use maud::{Markup, Render, html};
 use super::{Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url};
 use crate::http::{PageResult, Request};
 use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
-use crate::pages::{changes, groups, tiering};
+use crate::pages::{changes, groups, mirrors, tiering};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
 /// For a topic with more partitions, only the visible ones are measured, and the page has no sums.
@@ -49,25 +49,31 @@ pub(super) async fn show(request: Request) -> PageResult {
     let mut partitions: Vec<&PartitionInfo> = description.partitions.iter().collect();
     // Those that need attention come first, so that they are on the first page.
     partitions.sort_by_key(|it| (it.leader.is_some(), request.confirms(&it.isr) && it.isr.len() >= it.replicas.len()));
-    let topic = TopicState::load(&request, &description, listing.visible(&partitions)).await;
+    let visible = listing.visible(&partitions);
+    let (topic, mirrored) = join(TopicState::load(&request, &description, visible), mirrors::describe(&request)).await;
+    let mirror_gap =
+        gap("Mirrors", mirrored.as_ref().map(|it| &it.unanswered)).filter(|_| request.viewer().has_mirrors());
+    let mirrored = mirrored.unwrap_or_default();
 
     let readers = request.query().iter().filter(|(field, _)| field.starts_with("groups-"));
     let readers = readers.fold(topic_url(&request).join("groups"), |url, (field, value)| url.adding(field, value));
     let table = topic.partition_table(&request, &listing, &partitions);
-    let tiered = topic.tiered().map(|it| tiering::partitions(it, listing.visible(&partitions))).unwrap_or_default();
+    let tiered = topic.tiered().map(|it| tiering::partitions(it, visible)).unwrap_or_default();
+    let copied = mirrors::topic::partitions(&mirrored, name, visible);
+    let notices = html! { (mirrors::topic::notice(&request, &mirrored)) (topic.problems(mirror_gap)) };
     let body = html! {
-        (ui::refreshing("figures", html! { (topic.problems()) (topic.figures()) (topic.tiered_figures()) }))
+        (ui::refreshing("figures", html! { (notices) (topic.figures()) (topic.tiered_figures()) }))
         (ui::panel("Groups", ui::later_refreshing(readers, ui::loading())))
-        (ui::refreshing("partitions", html! { (ui::panel("Partitions", table)) (tiered) }))
+        (ui::refreshing("partitions", html! { (ui::panel("Partitions", table)) (copied) (tiered) }))
     };
     let action =
         |emphasis, label, segment| changes::button(&request, emphasis, label, &topic_url(&request).join(segment));
+    let can_delete_records = !description.is_internal && !mirrored.is_read_only(name);
     let page = frame(&request, name, Tab::Overview, body)
         .badge(html! { @if description.is_internal { (ui::badge(Tone::Neutral, "Internal")) } (health.badges()) })
-        .action(action(Emphasis::Plain, "Add partitions", "grow"))
-        .action(
-            html! { @if !description.is_internal { (action(Emphasis::Danger, "Delete records", "delete-records")) } },
-        )
+        .badge(mirrors::topic::badges(&mirrored, name))
+        .action(html! { @if !mirrored.is_copy(name) { (action(Emphasis::Plain, "Add partitions", "grow")) } })
+        .action(html! { @if can_delete_records { (action(Emphasis::Danger, "Delete records", "delete-records")) } })
         .action(action(Emphasis::Danger, "Delete", "delete"));
     Ok(page.into())
 }
@@ -152,7 +158,7 @@ impl<'a> TopicState<'a> {
     }
 
     /// One notice for the partitions that clients cannot use, and one for the values that are missing otherwise.
-    fn problems(&self) -> Markup {
+    fn problems(&self, mirror_gap: Option<String>) -> Markup {
         let partitions = &self.description.partitions;
         let offline = partitions.iter().filter(|partition| partition.leader.is_none()).count();
         let under_min_isr =
@@ -186,6 +192,7 @@ impl<'a> TopicState<'a> {
                 gap("Remote sizes", self.remote.as_ref().map(|it| &it.unanswered)).filter(|_| self.is_tiered()),
                 self.rates.as_ref().and_then(|rates| gap("Rates", rates.as_ref().map(|it| &it.unanswered))),
                 self.out_of_sync.as_ref().and_then(|replicas| gap(reasons, replicas.as_ref().map(|it| &it.unanswered))),
+                mirror_gap,
             ]))
         }
     }

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::{Tab, change_page, frame, topic_error, topic_url};
 use crate::http::{PageError, PageResult, Parameters, Request, Url};
 use crate::pages::changes::{self, Change};
+use crate::pages::mirrors;
 use crate::ui::{self, Column, Emphasis, Listing, Page, Table, Tone};
 
 /// The settings of a topic, with the values that they would have without the topic's own.
@@ -49,7 +50,8 @@ pub(super) async fn show(request: Request) -> PageResult {
         ]
     });
     let table = Table::new("Settings", columns).rows(rows).listing(&listing, configs.len()).searchable();
-    Ok(frame(&request, topic, Tab::Settings, html! { (table) }).into())
+    let notice = mirrors::topic::notice(&request, &mirrors::topic::states(&request).await);
+    Ok(frame(&request, topic, Tab::Settings, html! { (notice) (table) }).into())
 }
 
 fn settings_url(request: &Request) -> Url {
