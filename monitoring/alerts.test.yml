@@ -331,6 +331,141 @@ tests:
             exp_annotations:
               summary: "The backups of a fail or hang: a restore would bring back older metadata and offsets"
 
+  - name: MirrorSourceUnusable
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_source_failing{job="kafka",instance="a",mirror="main"}
+        values: 0 1x3 0
+    alert_rule_test:
+      - { alertname: MirrorSourceUnusable, eval_time: 2m }
+      - { alertname: MirrorSourceUnusable, eval_time: 5m }
+      - alertname: MirrorSourceUnusable
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The mirror main cannot use its source: dohle status says why"
+
+  - name: MirrorPartitionsFailed
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_failed_partitions{job="kafka",instance="a",mirror="main",topic="orders"}
+        values: 0 2x2 0
+    alert_rule_test:
+      - { alertname: MirrorPartitionsFailed, eval_time: 1m }
+      - { alertname: MirrorPartitionsFailed, eval_time: 4m }
+      - alertname: MirrorPartitionsFailed
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main, topic: orders }
+            exp_annotations:
+              summary: "The mirror main has failed in 2 partitions of orders: dohle status has the remedy"
+
+  - name: MirrorPartitionsStalled
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_stalled_partitions{job="kafka",instance="a",mirror="main",topic="orders"}
+        values: 0 2x6 0
+    alert_rule_test:
+      - { alertname: MirrorPartitionsStalled, eval_time: 5m }
+      - { alertname: MirrorPartitionsStalled, eval_time: 8m }
+      - alertname: MirrorPartitionsStalled
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The mirror main copies nothing in 2 partitions, whose lag is not known"
+
+  - name: MirrorBehind
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_lag_seconds{job="kafka",instance="a",mirror="main",topic="orders"}
+        values: 300 400x6 0
+    alert_rule_test:
+      - { alertname: MirrorBehind, eval_time: 5m }
+      - { alertname: MirrorBehind, eval_time: 8m }
+      - alertname: MirrorBehind
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The mirror main is 400 s behind: a failover would lose these records"
+
+  - name: MirrorOffsetsOld
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_offsets_age_seconds{job="kafka",instance="a",mirror="main"}
+        values: 300 400x6 0
+    alert_rule_test:
+      - { alertname: MirrorOffsetsOld, eval_time: 5m }
+      - { alertname: MirrorOffsetsOld, eval_time: 8m }
+      - alertname: MirrorOffsetsOld
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The offsets that main has copied are at least 400 s old: groups would repeat that work after a failover"
+
+  - name: MirrorIncomplete
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_errors{job="kafka",instance="a",mirror="main"}
+        values: 0 2x6 0
+    alert_rule_test:
+      - { alertname: MirrorIncomplete, eval_time: 5m }
+      - { alertname: MirrorIncomplete, eval_time: 8m }
+      - alertname: MirrorIncomplete
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The mirror main cannot copy everything: dohle mirror describe lists 2 errors"
+
+  - name: MirrorPaused
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_topics{job="kafka",instance="a",mirror="main",state="paused"}
+        values: 0 2x61 0
+    alert_rule_test:
+      - { alertname: MirrorPaused, eval_time: 60m }
+      - { alertname: MirrorPaused, eval_time: 63m }
+      - alertname: MirrorPaused
+        eval_time: 62m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "2 topics of main are paused: the source may delete records before they are copied"
+
+  - name: MirrorStopHangs
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_topics{job="kafka",instance="a",mirror="main",state="stopping"}
+        values: 0 2x3 0
+    alert_rule_test:
+      - { alertname: MirrorStopHangs, eval_time: 2m }
+      - { alertname: MirrorStopHangs, eval_time: 5m }
+      - alertname: MirrorStopHangs
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "2 topics of main have not finished their stop, and refuse producers"
+
+  - name: MirrorSourceHasMoreRecords
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_uncopied_records{job="kafka",instance="a",mirror="main",topic="orders"}
+        values: 0 2x2 0
+    alert_rule_test:
+      - { alertname: MirrorSourceHasMoreRecords, eval_time: 1m }
+      - { alertname: MirrorSourceHasMoreRecords, eval_time: 4m }
+      - alertname: MirrorSourceHasMoreRecords
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main, topic: orders }
+            exp_annotations:
+              summary: "The source of main has up to 2 records of orders that were not copied before the stop"
+
   - name: BrokerBusy
     interval: 1m
     input_series:

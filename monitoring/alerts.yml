@@ -106,6 +106,51 @@ groups:
         for: 5m
         annotations:
           summary: "The backups of {{ $labels.instance }} fail or hang: a restore would bring back older metadata and offsets"
+      - alert: MirrorSourceUnusable
+        expr: max by (job, mirror) (dohle_mirror_source_failing) > 0
+        for: 2m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} cannot use its source: dohle status says why"
+      - alert: MirrorPartitionsFailed
+        expr: sum by (job, mirror, topic) (dohle_mirror_failed_partitions) > 0
+        for: 1m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} has failed in {{ $value }} partitions of {{ $labels.topic }}: dohle status has the remedy"
+      - alert: MirrorPartitionsStalled
+        expr: sum by (job, mirror) (dohle_mirror_stalled_partitions) > 0
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} copies nothing in {{ $value }} partitions, whose lag is not known"
+      - alert: MirrorBehind
+        expr: max by (job, mirror) (dohle_mirror_lag_seconds) > 300
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is {{ $value }} s behind: a failover would lose these records"
+      - alert: MirrorOffsetsOld
+        expr: max by (job, mirror) (dohle_mirror_offsets_age_seconds) > 300
+        for: 5m
+        annotations:
+          summary: "The offsets that {{ $labels.mirror }} has copied are at least {{ $value }} s old: groups would repeat that work after a failover"
+      - alert: MirrorIncomplete
+        expr: max by (job, mirror) (dohle_mirror_errors) > 0
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} cannot copy everything: dohle mirror describe lists {{ $value }} errors"
+      - alert: MirrorPaused
+        expr: max by (job, mirror) (dohle_mirror_topics{state="paused"}) > 0
+        for: 60m
+        annotations:
+          summary: "{{ $value }} topics of {{ $labels.mirror }} are paused: the source may delete records before they are copied"
+      - alert: MirrorStopHangs
+        expr: max by (job, mirror) (dohle_mirror_topics{state="stopping"}) > 0
+        for: 2m
+        annotations:
+          summary: "{{ $value }} topics of {{ $labels.mirror }} have not finished their stop, and refuse producers"
+      - alert: MirrorSourceHasMoreRecords
+        expr: max by (job, mirror, topic) (dohle_mirror_uncopied_records) > 0
+        for: 1m
+        annotations:
+          summary: "The source of {{ $labels.mirror }} has up to {{ $value }} records of {{ $labels.topic }} that were not copied before the stop"
       - alert: BrokerBusy
         expr: kafka_network_socketserver_networkprocessoravgidle_percent < 0.2
         for: 10m

@@ -10,6 +10,7 @@ mod collection;
 mod controller;
 mod groups;
 mod memory;
+mod mirrors;
 mod partitions;
 mod quotas;
 mod recent;
@@ -316,6 +317,25 @@ metrics! {
         "Attempts to build the state with which a replica continues after the remote records, counted by the leader.";
     REMOTE_STATE_ERRORS = Counter "kafka_server_brokertopicmetrics_buildremotelogauxstateerrors_total" ["topic"],
         "Attempts to build that state that have failed.";
+
+    MIRROR_TOPICS = Gauge "dohle_mirror_topics" ["mirror", "state"],
+        "The topics of a [mirror](#mirrors) that are `mirroring`, `paused`, `stopping` or `stopped`.";
+    MIRROR_LAG = Gauge "dohle_mirror_lag_records" ["mirror", "topic"],
+        "The offsets that the partitions led by this broker have yet to copy. Missing if one is failed or stalled.";
+    MIRROR_LAG_SECONDS = Gauge "dohle_mirror_lag_seconds" ["mirror", "topic"],
+        "How far the slowest of them is behind the source. Those that have failed or do not know it are left out.";
+    MIRROR_STALLED = Gauge "dohle_mirror_stalled_partitions" ["mirror", "topic"],
+        "The partitions led by this broker that retry after an error, or have not heard from the source for 30 seconds.";
+    MIRROR_FAILED = Gauge "dohle_mirror_failed_partitions" ["mirror", "topic"],
+        "The partitions led by this broker that copy nothing until an operator decides.";
+    MIRROR_OFFSETS_AGE = Gauge "dohle_mirror_offsets_age_seconds" ["mirror"],
+        "The age of the groups' copied offsets. Until a new coordinator has copied any, the time since it took over.";
+    MIRROR_SOURCE_FAILING = Gauge "dohle_mirror_source_failing" ["mirror"],
+        "1 if the coordinator's last attempt to use the source has failed.";
+    MIRROR_ERRORS = Gauge "dohle_mirror_errors" ["mirror"],
+        "The findings about topics, settings, ACLs or quotas that cannot be copied.";
+    MIRROR_UNCOPIED = Gauge "dohle_mirror_uncopied_records" ["mirror", "topic"],
+        "The offsets that the source has beyond the copied ones of a stopped topic. Missing if that is not known.";
 
     GROUPS = Gauge "dohle_groups" ["state"], "The groups that this broker coordinates, by their state.";
     GROUPS_BY_PROTOCOL = Gauge "kafka_server_group_coordinator_metrics_group_count" ["protocol"],

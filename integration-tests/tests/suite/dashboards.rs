@@ -21,6 +21,7 @@ use libtest_mimic::{Completion, Trial};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::mirror_reports::start_mirror;
 use crate::monitoring::get;
 use crate::stage::{trial, trial_with_brokers};
 
@@ -151,7 +152,8 @@ fn monitoring() -> PathBuf {
 fn panels() -> Result<Vec<String>> {
     let dashboard: Value = serde_json::from_str(&fs::read_to_string(monitoring().join("dashboard.json"))?)?;
     let panels = dashboard["panels"].as_array().context("the dashboard has no panels")?;
-    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+    let collapsed = panels.iter().flat_map(|row| row["panels"].as_array().into_iter().flatten());
+    let targets = panels.iter().chain(collapsed).flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
     let expressions = targets.filter_map(|target| target["expr"].as_str());
     Ok(expressions.map(|text| text.replace("$job", ".+").replace("$__rate_interval", "10s")).collect())
 }
@@ -224,6 +226,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     observer.records("orders")?;
     observer.commit("billing", "orders", &[(1, 5, "")])?;
     let (mut process, port) = start_prometheus(program, ports, &folder)?;
+    let _source = start_mirror(&nodes.bootstrap())?;
     let conditions = alerts()?;
     // Without the comparison, an alert that does not fire must find data, too.
     let compared = conditions.iter().filter_map(|alert| {

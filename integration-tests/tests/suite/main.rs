@@ -45,6 +45,9 @@ mod large_records;
 mod limits;
 mod log_directories;
 mod migration;
+mod mirror_reports;
+mod mirror_command;
+mod mirrors;
 mod monitoring;
 mod oauth;
 mod own_tools;
@@ -96,6 +99,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(example::trials(&suite));
     trials.extend(journeys::trials());
     trials.extend(tiered_storage::trials());
+    trials.extend(mirrors::trials(&suite));
     trials.extend(console::trials());
     trials.extend(scenario::trials(&suite)?);
     trials.extend(tools::trials(&suite));
@@ -118,6 +122,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(command_line::trials(&suite));
     trials.extend(joining_commands::trials(&suite));
     trials.extend(migration::trials());
+    trials.extend(mirror_command::trials());
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
     trials.extend(oauth::trials());
@@ -135,6 +140,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(full_disks::trials(&suite));
     trials.extend(stalled_disks::trials());
     trials.extend(configs::trials(&suite));
+    trials.extend(mirror_reports::trials());
     trials.extend(monitoring::trials());
     trials.extend(telemetry::trials());
     trials.extend(streams_groups::trials());

@@ -155,6 +155,7 @@ impl NodeMonitor {
             partitions::directories(values, &state.replicas);
             partitions::compaction(values, &state.replicas);
             remote_storage::remote_storage(values, state);
+            mirrors::mirrors(values, &state.mirrors.describe(&image, None, true));
             memory::budgets(values, &image, state);
             share_groups::add_deliveries(values, state);
             telemetry::add_telemetry(values, state);

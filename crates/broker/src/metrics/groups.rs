@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_group_coordinator::GroupSummary;
+use dohle_metadata::Image;
 use futures_util::future::join;
 use tokio::time::timeout;
 
@@ -28,8 +29,11 @@ pub(super) async fn groups(values: &mut Values, state: &Arc<BrokerState>) {
     values.all(&GROUP_REBALANCED, groups.iter().filter_map(rebalance));
 
     let (sharing, committing) = groups.iter().partition(|group| group.kind == "share");
-    let (lags, backlogs) = join(Lags::measure(state, committing), Lags::measure(state, sharing)).await;
+    let (mut lags, mut backlogs) = join(Lags::measure(state, committing), Lags::measure(state, sharing)).await;
     values.all(&GROUP_OFFSET, lags.by_partition(PartitionProgress::offset));
+    let image = state.image.load();
+    lags.leave_out_copies(&image);
+    backlogs.leave_out_copies(&image);
     values.all(&GROUP_LAG, lags.by_partition(PartitionProgress::records));
     values.all(&GROUP_LAG_SECONDS, lags.by_partition(PartitionProgress::age));
     values.set(&GROUPS_OMITTED, lags.omitted);
@@ -72,6 +76,17 @@ impl<'a> Lags<'a> {
         let measured = lag::measure(&state.lag, &groups, METRICS_PARTITIONS_MAX).await;
         let measured: Vec<_> = groups.iter().zip(measured).filter_map(|(group, it)| Some((*group, it?))).collect();
         Self { omitted: groups.len() - measured.len(), measured }
+    }
+
+    /// A group without members has its offsets in mirror topics from the source. Its consumers run there, so a lag
+    /// here would raise alerts that nobody in this cluster can act on.
+    fn leave_out_copies(&mut self, image: &Image) {
+        for (_, partitions) in self.measured.iter_mut().filter(|(group, _)| group.members == 0) {
+            partitions.retain(|it| {
+                let mirrored = image.topic(&it.topic).and_then(|topic| image.mirrors().topic(topic.id));
+                !mirrored.is_some_and(|topic| topic.state.follows_source())
+            });
+        }
     }
 
     /// The labels and the value of each partition in which that is known.
