@@ -78,7 +78,7 @@ impl Admission<'_> {
             {
                 effects.reply_at_once(responder, Err(refusal()));
             }
-            GroupRequest::Share(ShareRequest::AlterOffsets(group_id, offsets, responder))
+            GroupRequest::Share(ShareRequest::AlterOffsets(group_id, offsets, _, responder))
                 if lacks(Some((Growth::New, self.start_offsets_bytes(&group_id, &offsets)))) =>
             {
                 effects.reply_at_once(responder, Err(refusal()));

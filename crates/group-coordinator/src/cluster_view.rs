@@ -38,6 +38,15 @@ pub struct MetadataChange {
     pub acls: bool,
 }
 
+/// How a topic relates to the source of a mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mirroring {
+    /// Its offsets come from the source.
+    Following,
+    /// They did so until this time, in milliseconds since 1970.
+    StoppedAt(i64),
+}
+
 /// Looks up topics and settings. Implemented by the broker, which reports changes with
 /// [`GroupCoordinator::on_metadata_changed`](crate::GroupCoordinator::on_metadata_changed).
 pub trait ClusterView: Send + Sync + 'static {
@@ -55,6 +64,10 @@ pub trait ClusterView: Send + Sync + 'static {
     fn share_group_settings(&self, group_id: &str) -> GroupSettings;
     /// Returns the effective settings of a streams group.
     fn streams_group_settings(&self, group_id: &str) -> StreamsSettings;
+    /// Returns `None` for a topic that was never mirrored.
+    fn mirroring(&self, _id: TopicId) -> Option<Mirroring> {
+        None
+    }
 }
 
 /// A cluster without racks that never changes, for tests and fuzzing.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::Responder;
-use dohle_model::{TopicName, Uuid};
+use dohle_model::{TopicId, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use dohle_protocol::messages::describe_groups_response::DescribedGroup;
@@ -20,7 +20,7 @@ use dohle_protocol::messages::{
 use crate::classic::join::Join;
 use crate::classic::member::Member;
 use crate::classic::sync::Sync;
-use crate::cluster_view::MetadataChange;
+use crate::cluster_view::{MetadataChange, TopicFilter};
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
 use crate::error::GroupError;
 use crate::offsets::commit::{Commit, CommitResult};
@@ -52,6 +52,10 @@ pub(crate) enum GroupRequest {
     Share(ShareRequest),
     Streams(StreamsRequest),
     Commit(Commit, Responder<CommitResult>),
+    /// Commits offsets from the source of a mirror, if the filter has their topics. The reply has a code for each group.
+    CopyOffsets(Vec<Commit>, TopicFilter, Responder<Vec<ErrorCode>>),
+    /// Checks for expired offsets, including those of these mirror topics.
+    ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     BackUpOffsets(Responder<Bytes>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),

@@ -5,6 +5,7 @@ mod administration;
 mod classic_groups;
 mod consumer_groups;
 mod offset_commit;
+mod offset_copies;
 mod offset_deletion;
 mod offset_fetch;
 mod share_groups;

@@ -1,6 +1,7 @@
 //! The groups of one partition of `__consumer_offsets`. The shard only passes each input and record on to the part that
 //! it concerns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -87,7 +88,11 @@ impl Coordinator for GroupShard {
         match input {
             Input::Timer(GroupTimer::Expiry)
             | Input::Request(
-                GroupRequest::DeleteGroup(..) | GroupRequest::DeleteOffsets(..) | GroupRequest::TopicsDeleted(..),
+                GroupRequest::CopyOffsets(..)
+                | GroupRequest::ExpireCopies(..)
+                | GroupRequest::DeleteGroup(..)
+                | GroupRequest::DeleteOffsets(..)
+                | GroupRequest::TopicsDeleted(..),
             ) => true,
             // A commit in the same turn may create a simple group with this id, and Kafka cannot load a log that has
             // both.
@@ -248,6 +253,15 @@ impl ShardState {
                 Ok(refused) => context.effects.reply(responder, Ok(refused)),
                 Err(code) => context.reply_to_member(responder, code.code(), Err(code)),
             },
+            GroupRequest::CopyOffsets(commits, mirrored, responder) => {
+                let codes =
+                    commits.into_iter().map(|commit| offsets.copy(groups, context, commit, &mirrored)).collect();
+                context.effects.reply(responder, codes);
+            }
+            GroupRequest::ExpireCopies(topics, responder) => {
+                offsets.expire(groups, context, &topics);
+                context.effects.reply_at_once(responder, ());
+            }
             GroupRequest::Fetch(fetch, responder) => {
                 context.effects.reply(responder, offsets.fetch(groups, context.cluster, fetch));
             }
@@ -323,7 +337,7 @@ impl ShardState {
             }
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
             GroupTimer::Expiry => {
-                offsets.expire(groups, context);
+                offsets.expire(groups, context, &BTreeSet::new());
                 schedule_expiry(context);
             }
         }

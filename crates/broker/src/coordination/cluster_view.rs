@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, ShareGroupConfig, StreamsGroupConfig, group_number};
-use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange, StreamsSettings};
+use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange, Mirroring, StreamsSettings};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
 
@@ -33,6 +33,16 @@ impl ClusterView for PublishedCluster {
         let image = self.image.load();
         let racks_of = |replicas: &[BrokerId]| replicas.iter().filter_map(|id| rack(&image, *id).cloned()).collect();
         replicas(&image, id).map(racks_of).collect()
+    }
+
+    fn mirroring(&self, id: TopicId) -> Option<Mirroring> {
+        let image = self.image.load();
+        let topic = image.mirrors().topic(id)?;
+        Some(if topic.state.follows_source() {
+            Mirroring::Following
+        } else {
+            Mirroring::StoppedAt(topic.changed_at_ms)
+        })
     }
 
     fn share_group_settings(&self, group_id: &str) -> GroupSettings {

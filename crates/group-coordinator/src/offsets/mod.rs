@@ -4,6 +4,7 @@
 mod admission;
 pub(crate) mod backup;
 pub(crate) mod commit;
+mod copies;
 mod deletion;
 pub(crate) mod expiry;
 pub(crate) mod fetch;

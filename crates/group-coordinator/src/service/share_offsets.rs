@@ -14,6 +14,7 @@ use dohle_protocol::messages::{
 };
 
 use super::GroupCoordinator;
+use crate::cluster_view::TopicFilter;
 use crate::error::GroupError;
 use crate::share::initialization::StartOffset;
 use crate::share::manager::ShareRequest;
@@ -87,7 +88,14 @@ impl GroupCoordinator {
             }
             responses.push(response);
         }
-        let start = |reply| ShareRequest::AlterOffsets(group_id.clone(), offsets.values().cloned().collect(), reply);
+        let start = |reply| {
+            ShareRequest::AlterOffsets(
+                group_id.clone(),
+                offsets.values().cloned().collect(),
+                TopicFilter::default(),
+                reply,
+            )
+        };
         let initialization = self.start_change(&group_id, start).await?;
         let outcomes = self.set_start_offsets(initialization, persister).await?;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use dohle_coordinator_runtime::Responder;
 use dohle_model::TopicId;
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::share_group_describe_response::DescribedGroup;
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use super::group::ShareGroup;
 use super::heartbeat::{Heartbeat, HeartbeatReply};
 use super::initialization::{Initialization, InitializationOutcome, JoinPreparation, StartOffset};
 use super::state_lock::{Attempt, StateLock, StateLocks};
-use crate::cluster_view::KnownTopic;
+use crate::cluster_view::{KnownTopic, TopicFilter};
 use crate::context::Context;
 use crate::error::GroupError;
 use crate::groups::Groups;
@@ -38,7 +39,8 @@ pub(crate) enum ShareRequest {
     },
     Describe(String, ShareResponder<DescribedGroup>),
     InitializedPartitions(String, ShareResponder<Vec<Partition>>),
-    AlterOffsets(String, Vec<StartOffset>, ShareResponder<Attempt<Initialization>>),
+    /// Refused unless the filter has all topics at the time of the decision.
+    AlterOffsets(String, Vec<StartOffset>, TopicFilter, ShareResponder<Attempt<Initialization>>),
     Initialized(Box<InitializationOutcome>, ShareResponder<()>),
     DeleteOffsets(String, Vec<KnownTopic>, ShareResponder<Attempt<Deletion>>),
     /// Ends a [`Deletion`] with the topics for which it has succeeded.
@@ -84,8 +86,12 @@ impl ShareGroupManager {
             ShareRequest::InitializedPartitions(group_id, responder) => {
                 context.effects.reply_at_once(responder, Ok(initialized_partitions(groups.get(&group_id))));
             }
-            ShareRequest::AlterOffsets(group_id, offsets, responder) => {
-                let attempt = self.alter_offsets(groups, context, &group_id, offsets);
+            ShareRequest::AlterOffsets(group_id, offsets, permitted, responder) => {
+                let attempt = if offsets.iter().all(|start| permitted.includes(&start.topic)) {
+                    self.alter_offsets(groups, context, &group_id, offsets)
+                } else {
+                    Err(ErrorCode::OperationNotAttempted.into())
+                };
                 context.effects.reply(responder, attempt);
             }
             ShareRequest::Initialized(outcome, responder) => {

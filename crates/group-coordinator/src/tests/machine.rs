@@ -29,7 +29,7 @@ use crate::offsets::commit::{Commit, CommitPartition, CommitResult, CommitTopic}
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
 use crate::shard::GroupShard;
-use crate::{ClusterView, GroupSettings, KnownTopic, StreamsSettings, TopicFilter};
+use crate::{ClusterView, GroupSettings, KnownTopic, Mirroring, StreamsSettings, TopicFilter};
 
 /// The group id for tests with a single group.
 pub(crate) const GROUP: &str = "group";
@@ -37,9 +37,9 @@ pub(crate) const GROUP: &str = "group";
 /// The id of every topic, unless a test changes it.
 pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
 
-/// The topics that exist: all names, except for those that a test has given another id or none.
+/// The topics that exist: all names, except for those that a test has given another id or none. All or none are mirrored.
 #[derive(Debug, Default)]
-pub(crate) struct Topics(pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>);
+pub(crate) struct Topics(pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>, pub(crate) Mutex<Option<Mirroring>>);
 
 impl ClusterView for Topics {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
@@ -53,6 +53,10 @@ impl ClusterView for Topics {
 
     fn topic_names(&self, _: &dyn Fn(&str) -> bool) -> Vec<String> {
         Vec::new()
+    }
+
+    fn mirroring(&self, _: TopicId) -> Option<Mirroring> {
+        *self.1.lock().unwrap()
     }
 
     fn racks(&self, _: TopicId) -> Vec<Vec<String>> {

@@ -5,6 +5,7 @@ mod kafka_loader;
 mod machine;
 mod membership;
 mod memory;
+mod offset_copies;
 mod offsets;
 mod rebalances;
 mod replay;

@@ -98,6 +98,11 @@ impl SharePersister for MemoryPersister {
         Ok(self.states.lock().unwrap().get(&partition).map_or(0, |(state_epoch, _)| *state_epoch))
     }
 
+    async fn start_offset(&self, _: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+        self.reach(partition).await?;
+        Ok(self.states.lock().unwrap().get(&partition).map_or(-1, |(_, start_offset)| *start_offset))
+    }
+
     async fn delete_state(&self, _: &Arc<str>, partition: Partition) -> Result<(), GroupError> {
         self.reach(partition).await?;
         self.states.lock().unwrap().remove(&partition);

@@ -1,5 +1,7 @@
 //! Altering and deleting offsets, and deleting groups.
 
+use dohle_protocol::messages::sync_mirror_request::{CopiedGroup, CopiedOffset};
+
 use super::*;
 
 const UNKNOWN: ErrorCode = ErrorCode::UnknownTopicOrPartition;
@@ -153,4 +155,22 @@ async fn a_join_during_a_deletion_founds_a_new_group() {
     };
     assert_eq!(tokio::join!(service.delete_group(), join, resume), (ErrorCode::None, ErrorCode::None, ()));
     assert_eq!((first.state(), service.persister.of(JOBS)), ((2, 2), vec![(1, -1); 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_offsets_of_a_mirror_are_copied_when_they_differ() {
+    let service = Service::with_jobs().await;
+    let copy = async |offset, is_mirrored: bool| {
+        let offsets = vec![CopiedOffset { topic_id: JOBS.0, offset, ..Default::default() }];
+        let groups = vec![CopiedGroup { group_id: GROUP.to_owned(), is_share_group: true, offsets }];
+        let mirrored = TopicFilter::new(move |_| is_mirrored);
+        let refused = service.groups.copy_offsets(groups, &mirrored, &service.persister).await;
+        (refused.first().map(|group| code(group.reason)), service.persister.of(JOBS)[0])
+    };
+    assert_eq!(copy(7, true).await, (None, (1, 7)));
+    assert_eq!(copy(7, true).await, (None, (1, 7)));
+    assert_eq!(copy(5, true).await, (None, (2, 5)));
+    assert_eq!(copy(9, false).await, (Some(ErrorCode::OperationNotAttempted), (2, 5)));
+    Worker::new("first").next(&service).await;
+    assert_eq!(copy(9, true).await, (Some(ErrorCode::NonEmptyGroup), (2, 5)));
 }

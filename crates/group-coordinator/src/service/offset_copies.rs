@@ -1,0 +1,132 @@
+//! Takes the offsets that the coordinator of a mirror has read at the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use dohle_model::{PartitionIndex, TopicId};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
+use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use futures_util::future::{join, join_all};
+
+use super::GroupCoordinator;
+use crate::cluster_view::TopicFilter;
+use crate::error::GroupError;
+use crate::inputs::GroupRequest;
+use crate::offsets::commit::{Commit, CommitPartition, CommitTopic};
+use crate::offsets::store::leader_epoch;
+use crate::share::initialization::StartOffset;
+use crate::share::manager::ShareRequest;
+use crate::share::persister::SharePersister;
+
+impl GroupCoordinator {
+    /// Gives groups the offsets that they have at the source of a mirror, and writes only those that differ. A shard
+    /// asks `mirrored` as it decides, so that no offset passes a stop in a queue.
+    ///
+    /// Returns the groups that may lack some of their offsets. Besides the errors of a commit, the reasons are
+    /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` for a group of another kind, and `OPERATION_NOT_ATTEMPTED` if `mirrored`
+    /// lacks one of the group's topics.
+    pub async fn copy_offsets(
+        &self,
+        groups: Vec<CopiedGroup>,
+        mirrored: &TopicFilter,
+        persister: &impl SharePersister,
+    ) -> Vec<RefusedGroup> {
+        let (mut codes, mut shares, mut by_shard) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for group in groups {
+            match self.commit_of_copy(&group) {
+                None => codes.push((group.group_id, ErrorCode::UnknownTopicOrPartition)),
+                Some(commit) if group.is_share_group => shares.push(async move {
+                    let copied = self.copy_start_offsets(commit, mirrored, persister).await;
+                    (group.group_id, copied.map_or_else(|error| error.code, |()| ErrorCode::None))
+                }),
+                Some(commit) => by_shard.entry(self.partition_for(&group.group_id)).or_default().push(commit),
+            }
+        }
+        let shards = by_shard.into_iter().map(|(partition, commits)| self.copy_to_shard(partition, commits, mirrored));
+        let (shards, shares) = join(join_all(shards), join_all(shares)).await;
+        codes.extend(shards.into_iter().flatten().chain(shares));
+        let refused = codes.into_iter().filter(|(_, code)| *code != ErrorCode::None);
+        refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
+    }
+
+    /// Removes the expired offsets of mirror topics. All that the source has in them must just have been copied.
+    pub async fn expire_copied_offsets(&self, topics: BTreeSet<TopicId>) {
+        let topics = Arc::new(topics);
+        // A shard that fails keeps its offsets until the next time.
+        self.0.runtime.request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), responder)).await;
+    }
+
+    /// `None` if a partition does not exist.
+    fn commit_of_copy(&self, group: &CopiedGroup) -> Option<Commit> {
+        let mut topics = Vec::new();
+        for offsets in group.offsets.chunk_by(|left, right| left.topic_id == right.topic_id) {
+            let known = self.0.cluster.topic_by_id(TopicId(offsets.first()?.topic_id))?;
+            let partitions = offsets.iter().enumerate().map(|(index, copied)| {
+                (0..known.partition_count).contains(&copied.partition_index).then(|| CommitPartition {
+                    index,
+                    partition: copied.partition_index,
+                    offset: copied.offset,
+                    leader_epoch: leader_epoch(copied.leader_epoch),
+                    metadata: copied.metadata.clone(),
+                })
+            });
+            let partitions = partitions.collect::<Option<_>>()?;
+            topics.push(CommitTopic { index: topics.len(), name: known.name, topic_id: known.id.0, partitions });
+        }
+        Some(Commit {
+            group_id: group.group_id.clone(),
+            generation_id: -1,
+            member_id: String::new(),
+            instance_id: None,
+            retention_ms: None,
+            topics,
+            knows_member_epochs: true,
+            transaction: None,
+        })
+    }
+
+    async fn copy_to_shard(
+        &self,
+        partition: i32,
+        commits: Vec<Commit>,
+        mirrored: &TopicFilter,
+    ) -> Vec<(String, ErrorCode)> {
+        let ids: Vec<_> = commits.iter().map(|commit| commit.group_id.clone()).collect();
+        let request = |responder| GroupRequest::CopyOffsets(commits, mirrored.clone(), responder);
+        let reply = self.0.runtime.request(partition, request).await;
+        let codes = reply.unwrap_or_else(|error| vec![error.error_code(); ids.len()]);
+        ids.into_iter().zip(codes).collect()
+    }
+
+    async fn copy_start_offsets(
+        &self,
+        commit: Commit,
+        mirrored: &TopicFilter,
+        persister: &impl SharePersister,
+    ) -> Result<(), GroupError> {
+        let group_id = Arc::<str>::from(commit.group_id);
+        let initialized = self.initialized_share_partitions(&group_id).await?;
+        let mut starts = Vec::new();
+        for topic in commit.topics {
+            starts.extend(topic.partitions.iter().map(|copied| StartOffset {
+                topic: topic.name.clone(),
+                partition: (TopicId(topic.topic_id), PartitionIndex(copied.partition)),
+                offset: copied.offset,
+            }));
+        }
+        let reads: Vec<_> = starts.iter().map(|start| persister.start_offset(&group_id, start.partition)).collect();
+        let (stored, mut changed) = (join_all(reads).await, Vec::new());
+        for (start, stored) in starts.into_iter().zip(stored) {
+            if stored? != start.offset || initialized.binary_search(&start.partition).is_err() {
+                changed.push(start);
+            }
+        }
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let start = |reply| ShareRequest::AlterOffsets(group_id.to_string(), changed.clone(), mirrored.clone(), reply);
+        let initialization = self.start_change(&group_id, start).await?;
+        self.set_start_offsets(initialization, persister).await?.into_values().collect()
+    }
+}

@@ -1,0 +1,83 @@
+//! Offsets that come from the source of a mirror.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_model::{LeaderEpoch, TopicId};
+use dohle_protocol::ErrorCode;
+
+use super::machine::{Machine, TOPIC_ID, commit_of};
+use crate::inputs::GroupRequest;
+use crate::offsets::commit::Commit;
+use crate::{Mirroring, TopicFilter};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn mirror() -> Machine {
+    let machine = Machine::prompt();
+    *machine.topics.1.lock().unwrap() = Some(Mirroring::Following);
+    machine
+}
+
+fn at(offset: i64) -> Commit {
+    commit_of("", -1, "topic", offset)
+}
+
+fn copy(machine: &mut Machine, commit: Commit) -> ErrorCode {
+    let mirrored = TopicFilter::new(|name| name == "topic");
+    machine.reply_now(|responder| GroupRequest::CopyOffsets(vec![commit], mirrored, responder))[0]
+}
+
+fn expire(machine: &mut Machine) {
+    machine.reply_now(|responder| GroupRequest::ExpireCopies(Arc::new([TopicId(TOPIC_ID)].into()), responder));
+}
+
+#[test]
+fn only_changes_are_written_and_rewinds_follow() {
+    let mut machine = mirror();
+    let mut with_epoch = at(3);
+    with_epoch.topics[0].partitions[0].leader_epoch = Some(LeaderEpoch(2));
+    let mut with_metadata = with_epoch.clone();
+    with_metadata.topics[0].partitions[0].metadata = "note".to_owned();
+    for (commit, records) in [(at(7), 1), (at(7), 1), (at(3), 2), (with_epoch, 3), (with_metadata, 4)] {
+        assert_eq!((copy(&mut machine, commit), machine.log.len()), (ErrorCode::None, records));
+    }
+    assert_eq!(machine.replayed().fetch("topic"), 3);
+}
+
+#[test]
+fn stopped_topics_and_groups_with_members_take_no_copies() {
+    let mut machine = mirror();
+    assert_eq!(copy(&mut machine, commit_of("", -1, "stopped", 7)), ErrorCode::OperationNotAttempted);
+    machine.stable_group(&["a"]);
+    assert_eq!(copy(&mut machine, at(7)), ErrorCode::NonEmptyGroup);
+    assert_eq!((machine.fetch("stopped"), machine.fetch("topic")), (-1, -1));
+}
+
+#[test]
+fn a_copy_expires_only_once_the_source_is_known_to_lack_it() {
+    let mut machine = mirror();
+    // A group that has had members would otherwise count from the time at which they left.
+    let members = machine.stable_group(&["a"]);
+    machine.leave(&members[0], None).unwrap();
+    for _ in 0..2 {
+        copy(&mut machine, at(7));
+        expire(&mut machine);
+        machine.advance(8 * DAY);
+        assert_eq!(machine.fetch("topic"), 7);
+    }
+    expire(&mut machine);
+    assert_eq!(machine.fetch("topic"), -1);
+}
+
+#[test]
+fn the_retention_begins_anew_at_the_stop() {
+    let mut machine = mirror();
+    copy(&mut machine, at(7));
+    machine.advance(8 * DAY);
+    *machine.topics.1.lock().unwrap() = Some(Mirroring::StoppedAt(machine.now.wall_ms));
+    machine.advance(6 * DAY);
+    assert_eq!(machine.fetch("topic"), 7);
+    machine.advance(2 * DAY);
+    assert_eq!(machine.fetch("topic"), -1);
+}
