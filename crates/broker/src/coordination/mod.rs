@@ -5,6 +5,7 @@ pub(crate) mod cluster_view;
 pub(crate) mod coordinator_logs;
 pub(crate) mod coordinators;
 pub(crate) mod lag;
+pub(crate) mod mirror_destination;
 pub(crate) mod producer_ids;
 pub(crate) mod share_groups;
 pub(crate) mod share_state;

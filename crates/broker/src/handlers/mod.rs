@@ -7,12 +7,14 @@ mod add_partitions_to_txn;
 mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
+mod alter_mirror;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
 mod authorized_operations;
+mod check_mirror;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 pub(crate) mod controller;
@@ -20,6 +22,7 @@ mod create_acls;
 mod create_delegation_token;
 mod create_partitions;
 mod create_topics;
+mod cut_over_mirror;
 pub(crate) mod delegation_tokens;
 mod delete_acls;
 mod delete_groups;
@@ -38,6 +41,7 @@ mod describe_groups;
 mod describe_lag;
 mod describe_lag_history;
 mod describe_log_dirs;
+mod describe_mirrors;
 mod describe_open_transactions;
 mod describe_out_of_sync_replicas;
 mod describe_producers;
@@ -94,6 +98,7 @@ mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
 mod sync_group;
+mod sync_mirror;
 mod txn_offset_commit;
 mod unregister_broker;
 mod unregister_controller;
@@ -108,13 +113,14 @@ use dohle_config::ServerConfig;
 use dohle_network::Outcome;
 use dohle_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest, AlterClientQuotasRequest,
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest,
-    AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
-    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
-    DeleteGroupsRequest, DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest,
-    DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
-    DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
+    AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
+    AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, CheckMirrorRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest,
+    DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
+    DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeMirrorsRequest,
     DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
     DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest, DescribeRebalancesRequest,
     DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
@@ -128,8 +134,9 @@ use dohle_protocol::messages::{
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
     RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
     ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
-    StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest, TxnOffsetCommitRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    StreamsGroupTopologyDescriptionUpdateRequest, SyncGroupRequest, SyncMirrorRequest, TxnOffsetCommitRequest,
+    UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest, WriteShareGroupStateRequest,
+    WriteTxnMarkersRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, Message, Reader, Request as _, VersionRange};
 
@@ -222,17 +229,20 @@ handlers! {
     add_raft_voter: AddRaftVoterRequest,
     alter_client_quotas: AlterClientQuotasRequest,
     alter_configs: AlterConfigsRequest,
+    alter_mirror: AlterMirrorRequest,
     alter_partition_reassignments: AlterPartitionReassignmentsRequest,
     alter_replica_log_dirs: AlterReplicaLogDirsRequest,
     alter_share_group_offsets: AlterShareGroupOffsetsRequest,
     alter_user_scram_credentials: AlterUserScramCredentialsRequest,
     api_versions: ApiVersionsRequest,
+    check_mirror: CheckMirrorRequest,
     consumer_group_describe: ConsumerGroupDescribeRequest,
     consumer_group_heartbeat: ConsumerGroupHeartbeatRequest,
     create_acls: CreateAclsRequest,
     create_delegation_token: CreateDelegationTokenRequest,
     create_partitions: CreatePartitionsRequest,
     create_topics: CreateTopicsRequest,
+    cut_over_mirror: CutOverMirrorRequest,
     delete_acls: DeleteAclsRequest,
     delete_groups: DeleteGroupsRequest,
     delete_records: DeleteRecordsRequest,
@@ -250,6 +260,7 @@ handlers! {
     fetch_log_state: FetchLogStateRequest,
     describe_lag_history: DescribeLagHistoryRequest,
     describe_log_dirs: DescribeLogDirsRequest,
+    describe_mirrors: DescribeMirrorsRequest,
     describe_open_transactions: DescribeOpenTransactionsRequest,
     describe_out_of_sync_replicas: DescribeOutOfSyncReplicasRequest,
     describe_producers: DescribeProducersRequest,
@@ -301,6 +312,7 @@ handlers! {
     streams_group_heartbeat: StreamsGroupHeartbeatRequest,
     streams_group_topology_description_update: StreamsGroupTopologyDescriptionUpdateRequest,
     sync_group: SyncGroupRequest,
+    sync_mirror: SyncMirrorRequest,
     txn_offset_commit: TxnOffsetCommitRequest,
     unregister_broker: UnregisterBrokerRequest,
     unregister_controller: UnregisterControllerRequest,

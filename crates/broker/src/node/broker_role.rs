@@ -13,6 +13,7 @@ use dohle_config::{ServerConfig, TopicConfig};
 use dohle_controller::partition_budget_feature;
 use dohle_log::LogDirectory;
 use dohle_metadata::{FeatureRange, Image, features};
+use dohle_mirroring::{MirrorManager, MirrorManagerOptions};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId};
 use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::BrokerRegistrationRequest;
@@ -35,6 +36,7 @@ use crate::accounting::telemetry::Telemetry;
 use crate::authentication::{Authenticators, ScramUsers};
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::lag::{self, LagMonitor};
+use crate::coordination::mirror_destination::MirrorDestination;
 use crate::coordination::producer_ids::ProducerIds;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_markers::{self, MarkerWriter, Outbox};
@@ -118,6 +120,7 @@ pub(crate) struct BrokerRole {
     config: Arc<ServerConfig>,
     replicas: Arc<ReplicaManager>,
     remote_logs: Option<Arc<RemoteLogManager>>,
+    mirrors: Arc<MirrorManager>,
     share_partitions: SharePartitionManager,
     coordinators: Coordinators,
     telemetry: Telemetry,
@@ -170,6 +173,7 @@ impl BrokerRole {
             share_partitions: state.share_partitions.clone(),
             coordinators: state.coordinators.clone(),
             telemetry: state.telemetry.clone(),
+            mirrors: Arc::clone(&state.mirrors),
             published: published_sender,
             lifecycle: Arc::clone(&lifecycle),
             replica_directories: Arc::default(),
@@ -201,6 +205,7 @@ impl BrokerRole {
             config: Arc::clone(config),
             replicas,
             remote_logs: state.remote_logs.clone(),
+            mirrors: Arc::clone(&state.mirrors),
             share_partitions: state.share_partitions.clone(),
             coordinators: state.coordinators.clone(),
             telemetry: state.telemetry.clone(),
@@ -225,6 +230,7 @@ impl BrokerRole {
             config,
             replicas,
             remote_logs,
+            mirrors,
             share_partitions,
             coordinators,
             telemetry,
@@ -241,6 +247,7 @@ impl BrokerRole {
                 failed = failures.next() => tracing::error!(%failed, "the node failed during shutdown"),
             }
         }
+        mirrors.stop();
         server.shutdown(grace).await;
         telemetry.flush().await;
         // Their last writes may need the share coordinator of this broker.
@@ -338,6 +345,14 @@ fn broker_state(
         };
         RemoteLogManager::start(options, &image.load())
     });
+    let destination = MirrorDestination {
+        peers: Arc::clone(&peers),
+        published: published.clone(),
+        groups: coordinators.groups.clone(),
+        share_state: share_state.clone(),
+        topic_creation: Arc::clone(&topic_creation),
+    };
+    let mirrors = start_mirrors(context, &effective, &replicas, destination);
     BrokerState {
         node_id: config.node_id,
         outages: OutageWatch::new(&context.dialer, environment, config, controller.clone()),
@@ -353,6 +368,7 @@ fn broker_state(
         replicas,
         remote_logs,
         backups: Arc::default(),
+        mirrors,
         coordinators,
         producer_ids,
         verifications,
@@ -377,6 +393,26 @@ fn broker_state(
         peers,
         published,
     }
+}
+
+fn start_mirrors(
+    context: &NodeContext,
+    effective: &Arc<ArcSwap<ServerConfig>>,
+    replicas: &Arc<ReplicaManager>,
+    destination: MirrorDestination,
+) -> Arc<MirrorManager> {
+    let PublishedMetadata { image, offset: published } = destination.published.clone();
+    MirrorManager::start(MirrorManagerOptions {
+        cluster_id: context.cluster_id.clone(),
+        environment: context.environment.clone(),
+        effective: Arc::clone(effective),
+        image,
+        published,
+        replicas: Arc::clone(replicas),
+        destination: Arc::new(destination),
+        network: Arc::clone(&context.network) as _,
+        security: context.network.source_security(),
+    })
 }
 
 /// Starts the tasks that apply the metadata, and that tell the controller about log directories and logs.

@@ -1,11 +1,12 @@
 //! Passes committed metadata to the components of the broker in a fixed order. First come the node's own settings, and
 //! the replica manager, which shows the image to requests once new partitions can be served. Then follow the
-//! share partitions and the coordinators. Last, requests that wait for their own change are notified.
+//! share partitions, the coordinators and the mirrors. Last, requests that wait for their own change are notified.
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use dohle_metadata::{Delta, Image};
+use dohle_mirroring::MirrorManager;
 use dohle_model::BrokerId;
 use dohle_quorum::DeltaSubscription;
 use dohle_replication::{CompactionSettings, ReplicaManager};
@@ -33,6 +34,7 @@ pub(crate) struct MetadataPublisher {
     pub(crate) remote_logs: Option<Arc<RemoteLogManager>>,
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) share_partitions: SharePartitionManager,
+    pub(crate) mirrors: Arc<MirrorManager>,
     pub(crate) coordinators: Coordinators,
     pub(crate) telemetry: Telemetry,
     /// The offset of the published image.
@@ -52,18 +54,19 @@ impl MetadataPublisher {
     pub(crate) async fn run(mut self) {
         loop {
             tokio::select! {
-                delta = self.subscription.next() => {
-                    let Some(delta) = delta else { return };
-                    self.publish(&delta).await;
-                }
-                // Their logs could only be opened after the image was shown.
-                topics = self.replicas.late_topics() => {
-                    self.coordinators.follow_late(self.node_id, &self.image.load(), &topics);
-                    if let Some(remote_logs) = &self.remote_logs {
-                        remote_logs.follow(&self.image.load(), topics.into_iter());
-                    }
-                }
-            }
+                            delta = self.subscription.next() => {
+                                let Some(delta) = delta else { return };
+                                self.publish(&delta).await;
+                            }
+                            // Their logs could only be opened after the image was shown.
+                            topics = self.replicas.late_topics() => {
+                                self.coordinators.follow_late(self.node_id, &self.image.load(), &topics);
+            self.mirrors.follow(None);
+                                if let Some(remote_logs) = &self.remote_logs {
+                                    remote_logs.follow(&self.image.load(), topics.into_iter());
+                                }
+                            }
+                        }
         }
     }
 
@@ -99,6 +102,7 @@ impl MetadataPublisher {
         if let Some(change) = change_for_groups(delta) {
             self.runtime.spawn(self.coordinators.groups.on_metadata_changed(change));
         }
+        self.mirrors.follow(Some(delta));
         self.published.send_replace(delta.to.metadata_offset());
         self.lifecycle.metadata_published(delta.to.metadata_offset());
         let deleted = deleted_topics(delta);

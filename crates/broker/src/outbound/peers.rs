@@ -12,8 +12,8 @@ use dohle_network::{CallError, Client};
 use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
     DescribeLagRequest, DescribeLagResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest, FetchResponse,
-    ListOffsetsRequest, ListOffsetsResponse, ProduceRequest, ProduceResponse, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
+    ListOffsetsRequest, ListOffsetsResponse, ProduceRequest, ProduceResponse, SyncMirrorRequest, SyncMirrorResponse,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use dohle_protocol::{ApiKey, Request};
 use dohle_quorum::{ControllerHandle, ControllerKind};
@@ -38,6 +38,7 @@ const MARKER_LANE: usize = usize::MAX - 1;
 const VERIFICATION_LANE: usize = usize::MAX - 2;
 const DEAD_LETTER_LANE: usize = usize::MAX - 3;
 const SHARE_STATE_LANE: usize = usize::MAX - 4;
+const MIRROR_LANE: usize = usize::MAX - 5;
 
 /// The way to other brokers: their listener for each other.
 #[derive(Clone, Debug)]
@@ -214,6 +215,16 @@ impl BrokerConnections {
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
         self.call(coordinator, SHARE_STATE_LANE, request, deadline).await
+    }
+
+    /// Sends a request of a mirror's coordinator.
+    pub(crate) async fn sync_mirror(
+        &self,
+        broker: BrokerId,
+        request: &SyncMirrorRequest,
+        deadline: Instant,
+    ) -> Result<SyncMirrorResponse, PeerError> {
+        self.call(broker, MIRROR_LANE, request, deadline).await
     }
 
     /// Appends dead letters to a partition of its leader.

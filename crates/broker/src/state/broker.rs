@@ -6,6 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
+use dohle_mirroring::MirrorManager;
 use dohle_model::BrokerId;
 use dohle_network::ServerMonitor;
 use dohle_quorum::ControllerHandle;
@@ -64,6 +65,7 @@ pub(crate) struct BrokerState {
     pub(crate) remote_logs: Option<Arc<RemoteLogManager>>,
     /// When all backups of this broker were last current, and why they are not now.
     pub(crate) backups: Arc<Mutex<(Option<Instant>, Option<String>)>>,
+    pub(crate) mirrors: Arc<MirrorManager>,
     pub(crate) coordinators: Coordinators,
     pub(crate) controller: ControllerHandle,
     pub(crate) forwarder: Forwarder,

@@ -17,6 +17,7 @@ mod group_lag;
 mod hostile_requests;
 mod idle_partitions;
 mod logins;
+mod mirror_requests;
 mod open_transactions;
 mod partition_admin;
 mod power_loss;

@@ -1,0 +1,92 @@
+//! Connects mirrors to the controller, to the other brokers, and to the group coordinator.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_group_coordinator::{GroupCoordinator, TopicFilter};
+use dohle_metadata::features::has_share_groups;
+use dohle_mirroring::{CopyFence, Destination};
+use dohle_model::{BrokerId, PartitionIndex, TopicId};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
+use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, timeout};
+
+use crate::coordination::share_state::ShareStatePersister;
+use crate::metadata::internal_topics::CONSUMER_OFFSETS;
+use crate::metadata::published::PublishedMetadata;
+use crate::metadata::topic_creation::TopicCreation;
+use crate::outbound::peers::BrokerConnections;
+
+/// How long a broker may take to commit offsets or to publish a change.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long it may take to tell its progress.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// This cluster, as its mirrors see it.
+#[derive(Debug)]
+pub(crate) struct MirrorDestination {
+    pub(crate) peers: Arc<BrokerConnections>,
+    pub(crate) published: PublishedMetadata,
+    pub(crate) groups: GroupCoordinator,
+    pub(crate) share_state: ShareStatePersister,
+    pub(crate) topic_creation: Arc<TopicCreation>,
+}
+
+impl Destination for MirrorDestination {
+    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, String>> {
+        let BrokerConnections { node_id, broker_epoch, controller, .. } = &*self.peers;
+        let request = UpdateMirrorRequest { broker_id: node_id.0, broker_epoch: broker_epoch.0, ..request };
+        Box::pin(async move {
+            let response = controller.ask(request).await.map_err(|error| error.to_string())?;
+            let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            if code != ErrorCode::None {
+                return Err(response.error_message.unwrap_or_else(|| code.to_string()));
+            }
+            let offset = controller.committed_offset().await.map_err(|error| error.to_string())?;
+            match timeout(CHANGE_TIMEOUT, self.published.wait_for(offset)).await {
+                Ok(()) => Ok(response),
+                Err(_) => Err("the change has not reached this broker in time".to_owned()),
+            }
+        })
+    }
+
+    fn sync(&self, broker: BrokerId, request: SyncMirrorRequest) -> BoxFuture<'_, Result<SyncMirrorResponse, String>> {
+        let deadline = Instant::now() + if request.groups.is_empty() { PROGRESS_TIMEOUT } else { CHANGE_TIMEOUT };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = self.published.wait_for_fencing(broker) => Err("it is fenced".to_owned()),
+                response = self.peers.sync_mirror(broker, &request, deadline) => response.map_err(|error| error.0),
+            }
+        })
+    }
+
+    fn group_coordinator(&self, group_id: &str) -> Option<BrokerId> {
+        let image = self.published.image.load();
+        let Some(topic) = image.topic(CONSUMER_OFFSETS) else {
+            self.topic_creation.create_in_background(&[CONSUMER_OFFSETS.into()], None);
+            return None;
+        };
+        topic.partition(PartitionIndex(self.groups.partition_for(group_id)))?.leader
+    }
+
+    fn copy_offsets(&self, mut groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>> {
+        let stores_shares = has_share_groups(&self.published.image.load()) && self.share_state.stores_state();
+        let unsupported = groups.extract_if(.., |group| group.is_share_group && !stores_shares);
+        let reason = ErrorCode::UnsupportedVersion.code();
+        let mut refused: Vec<_> = unsupported.map(|group| RefusedGroup { group_id: group.group_id, reason }).collect();
+        let mirrored = TopicFilter::new(fence);
+        Box::pin(async move {
+            refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_state).await);
+            refused
+        })
+    }
+
+    fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {
+        Box::pin(self.groups.expire_copied_offsets(topics))
+    }
+}

@@ -1,0 +1,154 @@
+//! The coordinator of a mirror. Its activities run side by side, so that none waits for what only another one needs.
+
+pub(crate) mod cut_over;
+mod ends;
+mod groups;
+mod obstacles;
+mod offsets;
+mod progress;
+mod snapshot;
+pub(crate) mod status;
+pub(crate) mod stops;
+#[cfg(test)]
+mod tests;
+mod watching;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
+use dohle_protocol::mirrors::MirrorSeverity;
+use futures_util::future::join4;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use self::ends::{EndKind, SourceEnds};
+use self::groups::{GroupReader, KnownGroups, SourceGroups};
+use self::offsets::CommitHistory;
+use self::status::{Activity, warning};
+use crate::local_mirror::{LocalBroker, LocalMirror};
+use crate::metadata_sync::{Finding, SyncTarget, sync_metadata};
+use crate::{SourceCluster, SourceError};
+
+/// How often the brokers of this cluster are asked while something waits for them.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest time until a round that has failed is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const TOPICS_PER_UPDATE_MAX: usize = 1000;
+
+/// The activities that need the source. They are replaced together with it when the settings change.
+pub(crate) struct Coordinator {
+    local: Arc<LocalMirror>,
+    source: Arc<SourceCluster>,
+    /// The high watermarks that were read last, by any activity.
+    newest_ends: ArcSwapOption<SourceEnds>,
+    known_groups: Mutex<KnownGroups>,
+    /// Locked during a commit of offsets.
+    history: tokio::sync::Mutex<CommitHistory>,
+    /// Locked while the metadata is copied.
+    metadata_round: tokio::sync::Mutex<()>,
+    new_partitions: Notify,
+}
+
+impl Coordinator {
+    pub(crate) fn new(local: Arc<LocalMirror>, source: Arc<SourceCluster>) -> Arc<Self> {
+        let (newest_ends, known_groups, history, metadata_round, new_partitions) = Default::default();
+        Arc::new(Self { local, source, newest_ends, known_groups, history, metadata_round, new_partitions })
+    }
+
+    pub(crate) async fn run(self: Arc<Self>) {
+        join4(self.copy_metadata(), self.copy_offsets(), self.watch_ends(), self.note_caught_up_topics()).await;
+    }
+
+    async fn until_copying(&self) {
+        self.local.broker.image_with(|image| self.local.is_copying(image)).await;
+    }
+
+    async fn copy_metadata(&self) {
+        let (interval, mut retry_pause) = (self.source.config().metadata_refresh_interval, POLL_INTERVAL);
+        loop {
+            self.until_copying().await;
+            let is_error = |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
+            let pause = match self.copy_metadata_once().await {
+                Ok(findings) if !findings.iter().any(is_error) => {
+                    retry_pause = POLL_INTERVAL;
+                    interval
+                }
+                outcome => {
+                    // An error in a finding often lasts, and a round that finds it has read all settings and ACLs.
+                    let pause_max = if outcome.is_ok() { interval } else { interval.min(RETRY_INTERVAL) };
+                    retry_pause = retry_pause.saturating_mul(2).min(pause_max);
+                    retry_pause
+                }
+            };
+            let _ = timeout(pause, self.new_partitions.notified()).await;
+        }
+    }
+
+    /// Returns what was left out. The error is a sentence.
+    async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, String> {
+        let _round = self.metadata_round.lock().await;
+        let LocalBroker { cluster_id, effective, image, destination, .. } = &*self.local.broker;
+        let (config, image, started_at) = (effective.load_full(), image.load_full(), Instant::now());
+        let target = SyncTarget { name: &self.local.name, cluster_id, config: &config, image: &image };
+        let outcome = Box::pin(sync_metadata(&self.source, &**destination, target)).await;
+        let describe = |Finding { severity, topic, group, message }| DescribedFinding {
+            severity: severity.code(),
+            topic,
+            group,
+            message,
+        };
+        let mut status = self.local.status.lock();
+        match outcome {
+            Ok(report) => {
+                let findings: Vec<_> = report.findings.into_iter().map(describe).collect();
+                status.metadata_read_at = Some(started_at);
+                status.report(Activity::CopyingMetadata, findings.clone());
+                Ok(findings)
+            }
+            Err(reason) => {
+                let message = format!("Topics, settings and ACLs cannot be copied at the moment ({reason}).");
+                status.report(Activity::CopyingMetadata, vec![warning(message.clone())]);
+                Err(message)
+            }
+        }
+    }
+
+    async fn read_groups(&self, is_for_cut_over: bool) -> Result<SourceGroups, SourceError> {
+        let (reader, known) = (GroupReader { source: &self.source, is_for_cut_over }, self.known_groups.lock().clone());
+        let read = Box::pin(reader.read(known)).await.inspect_err(|error| self.note_source_problem(Some(error)))?;
+        if read.gaps.is_empty() {
+            *self.known_groups.lock() = read.groups.iter().map(|(id, it)| (id.clone(), it.is_share_group)).collect();
+        }
+        Ok(read)
+    }
+
+    async fn read_ends(&self, kind: EndKind) -> Result<SourceEnds, SourceError> {
+        let read = Box::pin(SourceEnds::read(&self.local, &self.source, kind)).await;
+        self.note_source_problem(read.as_ref().err());
+        let (ends, earlier) = (read?, self.newest_ends.load_full());
+        if !ends.incomplete_topics().is_subset(&earlier.as_ref().map(|it| it.incomplete_topics()).unwrap_or_default()) {
+            self.new_partitions.notify_one();
+        }
+        if matches!(kind, EndKind::HighWatermark) && earlier.is_none_or(|it| it.started_at <= ends.started_at) {
+            self.count_uncopied_records(&ends);
+            self.newest_ends.store(Some(Arc::new(ends.clone())));
+        }
+        Ok(ends)
+    }
+
+    /// Logs only the beginning and the end of an outage, and nothing after a stop, when the source may well be gone.
+    fn note_source_problem(&self, error: Option<&SourceError>) {
+        let earlier = std::mem::replace(&mut self.local.status.lock().source_problem, error.map(ToString::to_string));
+        if earlier.is_some() != error.is_some() && self.local.is_copying(&self.local.broker.image.load()) {
+            match error {
+                Some(error) => {
+                    tracing::warn!(mirror = self.local.name, %error, "the source of a mirror does not answer")
+                }
+                None => tracing::info!(mirror = self.local.name, "the source of a mirror answers again"),
+            }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! One attempt at a planned cut-over. Only its last step changes the mirror.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
+use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, UpdateMirrorRequest};
+use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::ends::{EndKind, SourceEnds};
+use super::groups::SourceGroups;
+use super::obstacles::Selection;
+use super::progress::Progress;
+use super::snapshot::Snapshot;
+use super::{Coordinator, POLL_INTERVAL};
+use crate::SourceError;
+use crate::local_mirror::find_topic;
+
+const OBSTACLES_MAX: usize = 20;
+/// How long the partitions may take to reach the ends of the source, and to confirm them.
+const RECORDS_PATIENCE: Duration = Duration::from_secs(5);
+/// The part of the timeout that is kept for the controller, unless that is more than a tenth.
+const CONTROLLER_TIME: Duration = Duration::from_secs(1);
+
+/// Why an attempt has ended.
+struct Obstacles(Vec<String>);
+
+impl From<SourceError> for Obstacles {
+    fn from(error: SourceError) -> Self {
+        Self(vec![format!("The source cannot be asked ({error}). If it is lost, fail over with --force.")])
+    }
+}
+
+fn require_none(obstacles: Vec<String>) -> Result<(), Obstacles> {
+    if obstacles.is_empty() { Ok(()) } else { Err(Obstacles(obstacles)) }
+}
+
+pub(crate) fn refusal(code: ErrorCode, message: String) -> CutOverMirrorResponse {
+    CutOverMirrorResponse { error_code: code.code(), error_message: Some(message), ..Default::default() }
+}
+
+impl Coordinator {
+    pub(crate) async fn cut_over(&self, request: &CutOverMirrorRequest) -> CutOverMirrorResponse {
+        let times = [request.quiet_ms, request.timeout_ms].map(|ms| u64::try_from(ms).map(Duration::from_millis));
+        let [Ok(quiet_time), Ok(timeout)] = times else {
+            return refusal(
+                ErrorCode::InvalidRequest,
+                "The quiet time and the timeout must not be negative.".to_owned(),
+            );
+        };
+        if request.topics.as_ref().is_some_and(Vec::is_empty) {
+            return refusal(ErrorCode::InvalidRequest, "The list of topics is empty.".to_owned());
+        }
+        let (deadline, image, mirror) = (Instant::now() + timeout, self.local.broker.image.load_full(), &*request.name);
+        let names = request.topics.clone().unwrap_or_else(|| {
+            image
+                .mirrors()
+                .topics_of(mirror)
+                .filter_map(|(id, _)| Some(image.topic_by_id(id)?.name.to_string()))
+                .collect()
+        });
+        let mut selection = Selection { mirror, is_whole_mirror: request.topics.is_none(), topics: BTreeMap::new() };
+        for name in &names {
+            let Some((topic, mirrored)) = find_topic(&image, mirror, name) else {
+                return refusal(ErrorCode::UnknownTopicOrPartition, format!("The mirror has no topic {name:.255}."));
+            };
+            selection.topics.extend(mirrored.state.follows_source().then(|| (topic.name.clone(), topic.id)));
+        }
+        let stopping_topics = selection.topics.keys().map(ToString::to_string).collect();
+        let success = CutOverMirrorResponse { stopping_topics, ..Default::default() };
+        let (definition, stops_mirror) = (image.mirrors().get(mirror), selection.is_whole_mirror);
+        if selection.topics.is_empty()
+            && (!stops_mirror || definition.is_some_and(|it| it.state == MirrorState::Stopped))
+        {
+            return success;
+        }
+
+        let mut attempt = Attempt { coordinator: self, selection: &selection, delays: Vec::new() };
+        let outcome = timeout_at(deadline - CONTROLLER_TIME.min(timeout / 10), attempt.run(quiet_time)).await;
+        let mut obstacles = match outcome {
+            Ok(Err(Obstacles(obstacles))) => obstacles,
+            Err(_) if !attempt.delays.is_empty() => attempt.delays,
+            Ok(Ok(())) if self.local.broker.image.load().mirrors().get(mirror) != definition => {
+                vec!["The mirror has just been altered.".to_owned()]
+            }
+            Ok(Ok(())) if Instant::now() < deadline => Vec::new(),
+            _ => vec!["The time was over before both clusters had answered.".to_owned()],
+        };
+        if obstacles.len() > OBSTACLES_MAX {
+            let omitted = obstacles.split_off(OBSTACLES_MAX - 1).len();
+            obstacles.push(format!("There are {omitted} further obstacles."));
+        }
+        if !obstacles.is_empty() {
+            return CutOverMirrorResponse { obstacles, ..Default::default() };
+        }
+        let stopping = selection.topics.values().map(|id| id.0).collect();
+        let update = UpdateMirrorRequest { name: mirror.to_owned(), stopping, stops_mirror, ..Default::default() };
+        let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await {
+            Ok(Ok(_)) => return success,
+            Ok(Err(reason)) => reason,
+            Err(_) => "the time was over".to_owned(),
+        };
+        refusal(
+            ErrorCode::RequestTimedOut,
+            format!("The controller has not confirmed the stop, which may have begun ({reason})."),
+        )
+    }
+}
+
+struct Attempt<'a> {
+    coordinator: &'a Coordinator,
+    selection: &'a Selection<'a>,
+    /// What it waits for. These are the obstacles if the time runs out.
+    delays: Vec<String>,
+}
+
+impl Attempt<'_> {
+    async fn run(&mut self, quiet_time: Duration) -> Result<(), Obstacles> {
+        let (coordinator, selection) = (self.coordinator, self.selection);
+        require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
+        let groups = coordinator.read_groups(true).await?;
+        let ends = coordinator.read_ends(EndKind::LogEnd).await?;
+        let quiet_since = Instant::now();
+        self.await_records(&groups, &ends).await?;
+        self.copy_metadata().await?;
+        let groups = self.copy_offsets(groups).await?;
+
+        self.delays = vec!["The time was over before the source had been quiet for long enough.".to_owned()];
+        sleep_until(quiet_since + quiet_time).await;
+        self.delays.clear();
+        let later = coordinator.read_groups(true).await?;
+        require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
+        require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
+        require_none(self.obstacles_in_records(&ends).await)
+    }
+
+    async fn obstacles_in_records(&self, ends: &SourceEnds) -> Vec<String> {
+        let local = &self.coordinator.local;
+        let progress = Progress::read(local, local.broker.image.load_full(), &self.selection.ids()).await;
+        self.selection.obstacles_in_records(ends, &progress)
+    }
+
+    /// Names the obstacles in groups and records together, so that the operator can remove them together.
+    async fn await_records(&mut self, groups: &SourceGroups, ends: &SourceEnds) -> Result<(), Obstacles> {
+        let (started_at, in_groups) = (Instant::now(), self.selection.obstacles_in_groups(groups));
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let in_records = self.obstacles_in_records(ends).await;
+            self.delays = [&in_groups[..], &in_records].concat();
+            if in_records.is_empty() {
+                return require_none(in_groups);
+            }
+            let moved = self.selection.moved_ends(ends, &self.coordinator.read_ends(EndKind::LogEnd).await?);
+            if !moved.is_empty() {
+                return Err(Obstacles([moved, in_groups].concat()));
+            }
+            if started_at.elapsed() >= RECORDS_PATIENCE {
+                return Err(Obstacles([in_records, in_groups].concat()));
+            }
+        }
+    }
+
+    async fn copy_metadata(&self) -> Result<(), Obstacles> {
+        let Selection { topics, is_whole_mirror, .. } = self.selection;
+        let is_obstacle = |finding: &DescribedFinding| {
+            finding.severity == MirrorSeverity::Error.code()
+                && (*is_whole_mirror || finding.topic.as_deref().is_none_or(|name| topics.contains_key(name)))
+        };
+        let findings = self.coordinator.copy_metadata_once().await.map_err(|message| Obstacles(vec![message]))?;
+        require_none(findings.into_iter().filter(is_obstacle).map(|finding| finding.message).collect())
+    }
+
+    /// The offsets also wait for the topics that stay mirrored, which may have the output of these groups.
+    async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
+        let (coordinator, selection) = (self.coordinator, self.selection);
+        if !groups.groups.values().any(|group| selection.is_used_by(group)) {
+            return Ok(groups);
+        }
+        let mut snapshot = Snapshot { groups, ends: coordinator.read_ends(EndKind::HighWatermark).await? };
+        let copy = coordinator.until_reached(&mut snapshot, |finding| self.delays = vec![finding.message]).await;
+        let Some(copy) = copy.filter(|copy| selection.topics.values().all(|id| copy.whole_topics.contains(id))) else {
+            return Err(Obstacles(vec!["A topic has changed while the offsets were being copied.".to_owned()]));
+        };
+        self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
+        let mut refused = coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
+        let is_needed = |id: &String| snapshot.groups.groups.get(id).is_some_and(|group| selection.is_used_by(group));
+        refused.retain(|finding| finding.group.iter().all(is_needed));
+        require_none(refused.into_iter().map(|finding| finding.message).collect())?;
+        Ok(snapshot.groups)
+    }
+}

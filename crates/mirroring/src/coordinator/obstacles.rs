@@ -1,0 +1,127 @@
+//! Decides what stands in the way of a planned cut-over. Each obstacle is a sentence or two.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_metadata::Image;
+use dohle_model::{TopicId, TopicName};
+use dohle_protocol::mirrors::MirrorState;
+
+use super::ends::{End, SourceEnds};
+use super::groups::{SourceGroup, SourceGroups};
+use super::progress::{Progress, Shortfall};
+use super::status::group_warning;
+
+/// What a cut-over is to stop.
+#[derive(Debug)]
+pub(super) struct Selection<'a> {
+    pub(super) mirror: &'a str,
+    pub(super) is_whole_mirror: bool,
+    /// Those that still follow the source.
+    pub(super) topics: BTreeMap<TopicName, TopicId>,
+}
+
+impl Selection<'_> {
+    pub(super) fn ids(&self) -> Vec<TopicId> {
+        self.topics.values().copied().collect()
+    }
+
+    pub(super) fn is_used_by(&self, group: &SourceGroup) -> bool {
+        group.offsets.keys().chain(&group.pending_topics).any(|name| self.topics.contains_key(name))
+    }
+
+    pub(super) fn obstacles_in_states(&self, image: &Image) -> Vec<String> {
+        let (mirrors, mut obstacles) = (image.mirrors(), Vec::new());
+        if self.is_whole_mirror && mirrors.get(self.mirror).is_some_and(|mirror| mirror.state == MirrorState::Paused) {
+            return vec!["The mirror is paused. Run `dohle mirror resume` first.".to_owned()];
+        }
+        for (name, id) in &self.topics {
+            obstacles.extend(match mirrors.topic(*id).map(|topic| topic.state) {
+                Some(MirrorState::Mirroring) => None,
+                Some(MirrorState::Paused) => {
+                    Some(format!("The topic {name} is paused. Run `dohle mirror resume` first."))
+                }
+                _ => Some(format!("The topic {name} has just been stopped or deleted.")),
+            });
+        }
+        let following = mirrors.topics_of(self.mirror).filter(|(_, topic)| topic.state.follows_source());
+        if self.is_whole_mirror && following.count() > self.topics.len() {
+            obstacles.push("The mirror has just got another topic.".to_owned());
+        }
+        obstacles
+    }
+
+    /// Compares the partitions with the log ends of the source.
+    pub(super) fn obstacles_in_records(&self, ends: &SourceEnds, progress: &Progress) -> Vec<String> {
+        let mut obstacles = self.obstacles_in_states(&progress.image);
+        obstacles.extend(self.missing_topics(ends));
+        for (name, id) in &self.topics {
+            let count = progress.image.topic_by_id(*id).map_or(0, |topic| topic.partition_count());
+            let Some(topic) = ends.of(*id, MirrorState::Mirroring).filter(|topic| topic.ends.len() >= count) else {
+                obstacles.push(format!("The topic {name} has just changed."));
+                continue;
+            };
+            for (index, end) in topic.partitions() {
+                let cause = match progress.reaches((*id, index), end) {
+                    Ok((it, end)) if it.mirrored_end != end => Shortfall::Elsewhere(it.mirrored_end, end),
+                    Ok((it, end)) if it.has_open_transaction || it.stable_end < end => {
+                        Shortfall::OpenTransaction(it.stable_end)
+                    }
+                    Ok(_) => continue,
+                    Err(cause) => cause,
+                };
+                let has_remedy = matches!(cause, Shortfall::Failed | Shortfall::Deleted);
+                let hint = if has_remedy { " `dohle mirror describe` shows the remedy." } else { "" };
+                obstacles.push(format!("The partition {name}-{index} {cause}.{hint}"));
+            }
+        }
+        obstacles
+    }
+
+    fn missing_topics(&self, ends: &SourceEnds) -> Vec<String> {
+        let missing = ends.topics.keys().filter(|name| self.is_whole_mirror && ends.image.topic(name).is_none());
+        missing.map(|name| format!("The topic {name} of the source has not been created here yet.")).collect()
+    }
+
+    pub(super) fn obstacles_in_groups(&self, read: &SourceGroups) -> Vec<String> {
+        let mut findings = read.problems();
+        for (id, group) in read.groups.iter().filter(|(_, group)| self.is_used_by(group)) {
+            let is_pending = group.pending_topics.iter().any(|name| self.topics.contains_key(name));
+            let predicate = match group.is_empty {
+                Some(false) => "still has members at the source. Stop them",
+                None => "may still have members, because the source does not tell its state",
+                Some(true) if is_pending => "has offsets in an open transaction at the source",
+                Some(true) => continue,
+            };
+            findings.push(group_warning(id, predicate));
+        }
+        findings.into_iter().map(|finding| finding.message).collect()
+    }
+
+    pub(super) fn moved_offsets(&self, before: &SourceGroups, after: &SourceGroups) -> Vec<String> {
+        let (ids, none) = (BTreeSet::from_iter(before.groups.keys().chain(after.groups.keys())), BTreeMap::new());
+        let has_moved = |id: &&String| {
+            let [before, after] = [before, after].map(|read| {
+                let offsets = read.groups.get(*id).map_or(&none, |group| &group.offsets);
+                offsets.iter().filter(|(name, _)| self.topics.contains_key(*name))
+            });
+            before.ne(after)
+        };
+        let moved = ids.into_iter().filter(has_moved);
+        moved.map(|id| group_warning(id, "still commits offsets at the source. Stop its consumers").message).collect()
+    }
+
+    pub(super) fn moved_ends(&self, before: &SourceEnds, after: &SourceEnds) -> Vec<String> {
+        let mut obstacles = self.missing_topics(after);
+        for name in self.topics.keys() {
+            let [before, after] = [before, after].map(|read| read.topics.get(name).map_or(&[][..], |it| &it.ends));
+            // A new leader may have other records before the same end.
+            let position = |end: &Result<End, String>| end.as_ref().ok().map(|end| (end.offset, end.leader_epoch));
+            if before.iter().zip(after).any(|pair| matches!(pair, (Ok(old), Ok(new)) if new.offset > old.offset)) {
+                obstacles.push(format!("The topic {name} still receives records at the source. Stop its producers."));
+            } else if before.iter().map(position).ne(after.iter().map(position)) {
+                obstacles.push(format!("The partitions or leaders of {name} have just changed at the source."));
+            }
+        }
+        obstacles
+    }
+}

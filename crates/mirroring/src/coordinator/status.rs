@@ -1,0 +1,99 @@
+//! What the coordinator has to tell about a mirror.
+
+use std::collections::BTreeMap;
+
+use dohle_model::TopicId;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_mirrors_response::{DescribedFinding, DescribedMirror};
+use dohle_protocol::mirrors::MirrorSeverity;
+use tokio::time::Instant;
+
+use crate::local_mirror::age_ms;
+
+/// Each activity shows so many findings, and counts the others.
+const FINDINGS_MAX: usize = 100;
+
+/// An activity that replaces its findings as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Activity {
+    Stopping,
+    CopyingMetadata,
+    AwaitingRecords,
+    CopyingOffsets,
+}
+
+#[derive(Debug)]
+pub(crate) struct Status {
+    /// When this broker became the coordinator, or something was resumed.
+    pub(crate) copying_since: Instant,
+    /// When the reading of the last complete copy began.
+    pub(super) offsets_read_at: Option<Instant>,
+    pub(super) metadata_read_at: Option<Instant>,
+    pub(super) copied_groups: usize,
+    pub(super) source_problem: Option<String>,
+    pub(crate) uncopied_records: BTreeMap<TopicId, i64>,
+    findings: BTreeMap<Activity, Vec<DescribedFinding>>,
+}
+
+impl Status {
+    pub(crate) fn new() -> Self {
+        Self {
+            copying_since: Instant::now(),
+            offsets_read_at: None,
+            metadata_read_at: None,
+            copied_groups: 0,
+            source_problem: None,
+            uncopied_records: BTreeMap::new(),
+            findings: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn report(&mut self, activity: Activity, mut findings: Vec<DescribedFinding>) {
+        findings.sort_by_key(|finding| -finding.severity);
+        if findings.len() > FINDINGS_MAX {
+            let omitted = findings.split_off(FINDINGS_MAX).len();
+            findings.push(finding(MirrorSeverity::Note, format!("Further findings are not shown: {omitted}.")));
+        }
+        self.findings.insert(activity, findings);
+    }
+
+    /// A mirror that is not copying has no problems with its source.
+    pub(crate) fn describe(&self, mirror: &mut DescribedMirror, is_copying: bool) {
+        mirror.is_coordinator = true;
+        mirror.coordinating_ms = age_ms(Some(self.copying_since));
+        mirror.offsets_age_ms = age_ms(self.offsets_read_at);
+        mirror.metadata_age_ms = age_ms(self.metadata_read_at);
+        mirror.copied_groups = i32::try_from(self.copied_groups).unwrap_or(i32::MAX);
+        mirror.source_problem = self.source_problem.clone().filter(|_| is_copying);
+        let current = self.findings.iter().filter(|(activity, _)| is_copying || **activity == Activity::Stopping);
+        mirror.findings = current.flat_map(|(_, findings)| findings).cloned().collect();
+    }
+}
+
+pub(super) fn finding(severity: MirrorSeverity, message: String) -> DescribedFinding {
+    DescribedFinding { severity: severity.code(), topic: None, group: None, message }
+}
+
+pub(super) fn warning(message: String) -> DescribedFinding {
+    finding(MirrorSeverity::Warning, message)
+}
+
+/// Only those who may describe the topic see it.
+pub(super) fn topic_warning(topic: &str, message: String) -> DescribedFinding {
+    DescribedFinding { topic: Some(topic.to_owned()), ..warning(message) }
+}
+
+/// A sentence that begins with the group. Only those who may describe that see it.
+pub(super) fn group_warning(id: &str, predicate: &str) -> DescribedFinding {
+    let shown: String = id.escape_debug().take(255).collect();
+    DescribedFinding { group: Some(id.to_owned()), ..warning(format!("The group {shown} {predicate}.")) }
+}
+
+/// Turns an error code into its name.
+pub(super) fn check(code: i16) -> Result<(), String> {
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(error) => Err(error.to_string()),
+        None => Err(format!("error {code}")),
+    }
+}
