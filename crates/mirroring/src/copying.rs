@@ -58,6 +58,7 @@ pub struct RecordCopierOptions {
 struct LedPartition {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
+    since: Instant,
     progress: Mutex<Progress>,
 }
 

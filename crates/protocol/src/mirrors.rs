@@ -132,7 +132,7 @@ impl MirrorFailureCause {
             }
             Self::OldFormat => "`dohle mirror recover` empties the partition, and continues behind these messages.",
             Self::Replaced | Self::TopicDeleted => {
-                "Keep the topic with `dohle mirror stop --force`, or delete it here to copy what the source has now."
+                "Keep the topic with `dohle mirror stop --force --topics TOPIC`, or delete it here to copy it anew."
             }
         }
     }

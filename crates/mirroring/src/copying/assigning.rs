@@ -33,6 +33,8 @@ const LEADERS_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Durati
 struct SourceLeaders {
     /// By name, with their partitions in order.
     topics: BTreeMap<String, MetadataResponseTopic>,
+    /// When these were asked for.
+    asked_at: Option<Instant>,
     /// Why the last request has failed.
     error: Option<String>,
 }
@@ -57,8 +59,8 @@ impl SourceLeaders {
         let at = topic.partitions.binary_search_by_key(&partition.index().0, |it| it.partition_index);
         match at.map(|at| &topic.partitions[at]) {
             Ok(it) if it.leader_id >= 0 => Ok((BrokerId(it.leader_id), LeaderEpoch(it.leader_epoch), TopicId(id))),
-            Ok(_) => Err(Some(Problem::Transient("The partition has no leader at the source.".to_owned()))),
-            Err(_) => Err(Some(Problem::TopicDeleted)),
+            Err(_) if id.is_zero() => Err(Some(Problem::TopicDeleted)),
+            _ => Err(Some(Problem::Transient("The partition has no leader at the source.".to_owned()))),
         }
     }
 }
@@ -100,13 +102,14 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
         if names.is_empty() {
             continue;
         }
+        let asked_at = Some(Instant::now());
         match shared.source.load_full().metadata(Some(&Vec::from_iter(names))).await {
             Ok(response) => {
                 let topics = response.topics.into_iter().filter_map(|mut topic| {
                     topic.partitions.sort_by_key(|partition| partition.partition_index);
                     Some((topic.name.take()?, topic))
                 });
-                *leaders.lock() = SourceLeaders { topics: topics.collect(), error: None };
+                *leaders.lock() = SourceLeaders { topics: topics.collect(), asked_at, error: None };
             }
             Err(error) => leaders.lock().error = Some(error.to_string()),
         }
@@ -134,7 +137,12 @@ fn led_partitions(shared: &Shared, image: &Image) -> BTreeMap<PartitionKey, Arc<
                 known.filter(|known| is_stopped || known.leader_epoch == leader_epoch).cloned().unwrap_or_else(|| {
                     let progress =
                         Mutex::new(Progress::after(known.and_then(|known| known.progress.lock().source_end())));
-                    Arc::new(LedPartition { partition: Arc::clone(partition), leader_epoch, progress })
+                    Arc::new(LedPartition {
+                        partition: Arc::clone(partition),
+                        leader_epoch,
+                        since: Instant::now(),
+                        progress,
+                    })
                 });
             led.insert(partition.key(), entry);
         }
@@ -167,7 +175,10 @@ impl Lanes {
                         .insert(*key, Route { led: Arc::clone(led), source_epoch, source_topic_id });
                 }
                 Err(problem) => {
-                    led.progress.lock().problem = problem;
+                    // Older metadata says nothing about a new partition.
+                    let is_current = leaders.asked_at >= Some(led.since);
+                    led.progress.lock().problem =
+                        if is_current { problem } else { leaders.error.clone().map(Problem::Transient) };
                     shared.needs_leaders.notify_one();
                 }
             }

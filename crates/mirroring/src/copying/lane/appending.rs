@@ -130,7 +130,7 @@ impl Cursor {
 impl LedPartition {
     /// Adopts the source's log start offset in the background, once that is due or the disk needs the room.
     pub(super) fn follow_start(&self, shared: &Shared, start: Offset) {
-        let Self { partition, leader_epoch, progress } = self;
+        let Self { partition, leader_epoch, progress, .. } = self;
         let due = || progress.lock().due_start(start, *shared.offsets_read_at.lock(), Instant::now());
         if start > partition.reader().log_start_offset()
             && copied_topic(&shared.image.load(), partition.key()).is_some_and(MirrorTopic::follows_log_start)
