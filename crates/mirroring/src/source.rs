@@ -6,6 +6,7 @@
 mod connection;
 mod dialer;
 mod error;
+mod leaders;
 mod login_gate;
 mod security;
 #[cfg(test)]
@@ -24,18 +25,22 @@ use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
 use dohle_seams::Environment;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 pub use self::connection::SourceConnection;
-use self::dialer::{Address, Dialer};
+use self::dialer::{Address, Dialer, shown};
 pub use self::error::SourceError;
+use self::leaders::adopt_later_leaders;
 pub use self::security::{Plaintext, Protection, SourceSecurity};
 
 const BROKERS_MAX: usize = 1000;
 /// How long a broker may take to accept a connection before another one is tried as well, if any will do.
 const UNTIL_NEXT_BROKER: Duration = Duration::from_secs(2);
+/// How long metadata waits for a second broker, which may be the one that has failed.
+const SECOND_VIEW_MAX: Duration = Duration::from_secs(3);
 /// How many of the known brokers one search tries besides the bootstrap servers.
 const TRIED_BROKERS_MAX: usize = 5;
 /// A shared connection is replaced at this age. Its broker may be cut off from the controller and have stale metadata,
@@ -75,13 +80,21 @@ pub struct SourceCluster {
     shared: Mutex<BTreeMap<Option<BrokerId>, Arc<Slot>>>,
     /// The number of searches for any broker, each of which begins with another one.
     searches: AtomicUsize,
+    /// The same for the requests to a second broker.
+    second_views: AtomicUsize,
 }
 
 impl SourceCluster {
     /// Neither connects nor reads a file.
     #[must_use]
     pub fn new(options: SourceOptions) -> Self {
-        Self { dialer: Dialer::new(options), addresses: Mutex::default(), shared: Mutex::default(), searches: 0.into() }
+        Self {
+            dialer: Dialer::new(options),
+            addresses: Mutex::default(),
+            shared: Mutex::default(),
+            searches: 0.into(),
+            second_views: 0.into(),
+        }
     }
 
     /// The settings of the mirror.
@@ -98,14 +111,24 @@ impl SourceCluster {
 
     /// Describes the brokers, and some topics or all. Creates no topic.
     ///
+    /// A broker that is cut off from its controller goes on naming itself as leader, with its former end offsets. So a
+    /// second broker is asked as well, and the later leader epochs count.
+    ///
     /// # Errors
     /// If no broker answers, or its list of brokers cannot be used.
     pub async fn metadata(&self, topics: Option<&[TopicName]>) -> Result<MetadataResponse, SourceError> {
-        let metadata = self.shared(None, self.connect_to_any()).await?.request(&metadata_request(topics)).await?;
-        let addresses = self
-            .dialer
-            .check_metadata(&metadata, "a broker")
-            .inspect_err(|_| drop(self.shared.lock().remove(&None)))?;
+        let (request, first) = (metadata_request(topics), self.shared(None, self.connect_to_any()).await?);
+        let mut metadata = first.request(&request).await?;
+        let leave = || drop(self.shared.lock().remove(&None));
+        let listed = self.dialer.check_metadata(&metadata, first.address()).inspect_err(|_| leave())?;
+        let others = if metadata.topics.is_empty() { Vec::new() } else { self.other_brokers(listed, first.address()) };
+        let views = others.into_iter().map(|other| timeout(SECOND_VIEW_MAX, self.view_of(other, &request)));
+        for view in join_all(Vec::from_iter(views)).await.into_iter().flatten().flatten() {
+            if adopt_later_leaders(&mut metadata, view) {
+                leave();
+            }
+        }
+        let addresses = broker_addresses(&metadata)?;
         let mut known = self.addresses.lock();
         let has_stayed = |id| addresses.get(&id).is_some_and(|new| known.get(&id).is_none_or(|old| old == new));
         self.shared.lock().retain(|broker, _| broker.is_none_or(has_stayed));
@@ -179,6 +202,26 @@ impl SourceCluster {
             Some((Err(error), at)) if asked_at < *at + RECONNECT_BACKOFF => Err(error.clone()),
             _ => last.insert((opening.await, Instant::now())).0.clone(),
         }
+    }
+
+    /// The next broker in turn besides the one at `first`. Two, if that address may be another name for one of them.
+    fn other_brokers(&self, listed: BTreeMap<BrokerId, Address>, first: &str) -> Vec<(BrokerId, Address)> {
+        let (same, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|(_, address)| shown(address) == first);
+        let turn = self.second_views.fetch_add(1, Ordering::Relaxed) % others.len().max(1);
+        others.rotate_left(turn);
+        others.truncate(if same.is_empty() { 2 } else { 1 });
+        others
+    }
+
+    async fn view_of(
+        &self,
+        (id, address): (BrokerId, Address),
+        request: &MetadataRequest,
+    ) -> Result<MetadataResponse, SourceError> {
+        let connection = self.shared(Some(id), self.dialer.open(address, Some(id))).await?;
+        let metadata = connection.request(request).await?;
+        self.dialer.check_metadata(&metadata, connection.address())?;
+        Ok(metadata)
     }
 
     /// Known brokers and bootstrap servers take turns, because either may all be gone.

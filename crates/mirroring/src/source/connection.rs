@@ -54,6 +54,10 @@ impl SourceConnection {
         Self { client, options: Arc::new(options), pace: Arc::new(Mutex::new(pace)) }
     }
 
+    pub(super) fn address(&self) -> &str {
+        &self.options.address
+    }
+
     /// The broker's response to ApiVersions.
     #[must_use]
     pub fn versions(&self) -> &ApiVersionsResponse {

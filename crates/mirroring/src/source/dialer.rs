@@ -171,6 +171,6 @@ fn with_advice(error: SourceError) -> SourceError {
     }
 }
 
-fn shown((host, port): &Address) -> String {
+pub(super) fn shown((host, port): &Address) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
