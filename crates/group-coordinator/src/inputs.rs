@@ -56,6 +56,8 @@ pub(crate) enum GroupRequest {
     CopyOffsets(Vec<Commit>, TopicFilter, Responder<Vec<ErrorCode>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
+    /// The cluster has further truncations.
+    Truncated(Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     BackUpOffsets(Responder<Bytes>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),
@@ -93,6 +95,8 @@ pub(crate) enum GroupTimer {
     InitialRebalanceDelay { group_id: Arc<str> },
     /// Time to check for expired offsets.
     Expiry,
+    /// Time to check that no offset is left beyond a truncation.
+    Truncations,
 }
 
 /// Work that waits until records are committed.

@@ -86,10 +86,11 @@ impl Coordinator for GroupShard {
 
     fn needs_settled_state(&self, input: &Input<Self>) -> bool {
         match input {
-            Input::Timer(GroupTimer::Expiry)
+            Input::Timer(GroupTimer::Expiry | GroupTimer::Truncations)
             | Input::Request(
                 GroupRequest::CopyOffsets(..)
                 | GroupRequest::ExpireCopies(..)
+                | GroupRequest::Truncated(..)
                 | GroupRequest::DeleteGroup(..)
                 | GroupRequest::DeleteOffsets(..)
                 | GroupRequest::TopicsDeleted(..),
@@ -199,6 +200,7 @@ impl ShardState {
                 _ => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
             }
         }
+        self.offsets.follow_truncations(context);
         schedule_expiry(context);
     }
 
@@ -260,6 +262,10 @@ impl ShardState {
             }
             GroupRequest::ExpireCopies(topics, responder) => {
                 offsets.expire(groups, context, &topics);
+                context.effects.reply_at_once(responder, ());
+            }
+            GroupRequest::Truncated(responder) => {
+                offsets.follow_truncations(context);
                 context.effects.reply_at_once(responder, ());
             }
             GroupRequest::Fetch(fetch, responder) => {
@@ -336,6 +342,7 @@ impl ShardState {
                 streams_groups.initial_delay_ended(groups, context, &group_id);
             }
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
+            GroupTimer::Truncations => offsets.follow_truncations(context),
             GroupTimer::Expiry => {
                 offsets.expire(groups, context, &BTreeSet::new());
                 schedule_expiry(context);

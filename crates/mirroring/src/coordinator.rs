@@ -1,6 +1,7 @@
 //! The coordinator of a mirror. Its activities run side by side, so that none waits for what only another one needs.
 
 pub(crate) mod cut_over;
+mod deletions;
 mod ends;
 mod groups;
 mod obstacles;

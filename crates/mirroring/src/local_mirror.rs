@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
 use dohle_metadata::dohle_state::PartitionKey;
 use dohle_metadata::mirrors::MirrorTopic;
-use dohle_metadata::{Image, TopicImage};
+use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_response::PartitionProgress;
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse};
-use dohle_protocol::mirrors::MirrorState;
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
 use dohle_replication::{MirrorProgress, ReplicaManager};
 use dohle_seams::Environment;
 use parking_lot::Mutex;
@@ -76,12 +76,14 @@ pub(crate) struct LocalMirror {
     newest_copy: Mutex<(i64, i64)>,
     /// Shared by the copies of offsets that are under way, so that a stop can wait for them.
     copies: RwLock<()>,
+    /// The offset of the metadata with the last truncation. A copy that was decided before may lie beyond the records.
+    truncated_at: AtomicI64,
 }
 
 impl LocalMirror {
     pub(crate) fn new(name: String, broker: Arc<LocalBroker>) -> Self {
-        let (copier, newest_copy, copies) = Default::default();
-        Self { name, broker, status: Mutex::new(Status::new()), copier, newest_copy, copies }
+        let (copier, newest_copy, copies, truncated_at) = Default::default();
+        Self { name, broker, status: Mutex::new(Status::new()), copier, newest_copy, copies, truncated_at }
     }
 
     /// Starts, redirects or ends the copying of records.
@@ -110,6 +112,22 @@ impl LocalMirror {
         }
     }
 
+    /// Takes committed offsets along when a recovery moves the end of a partition back.
+    pub(crate) fn follow_recoveries(&self, Delta { from, to, .. }: &Delta) {
+        let mut ends = Vec::new();
+        for (id, _) in to.mirrors().topics_of(&self.name) {
+            let truncations = to.mirrors().last_failures(id).filter(|(index, failure)| {
+                matches!(failure.cause, MirrorFailureCause::Diverged | MirrorFailureCause::Compacted)
+                    && failure.recovery_epoch > from.mirrors().last_failure(id, *index).and_then(|it| it.recovery_epoch)
+            });
+            ends.extend(truncations.map(|(index, failure)| ((id, index), failure.recovery_offset)));
+        }
+        if !ends.is_empty() {
+            self.truncated_at.store(to.metadata_offset(), Ordering::SeqCst);
+            self.broker.destination.on_truncated(ends, self.broker.environment.clock.now_ms());
+        }
+    }
+
     pub(crate) fn partition_status(&self, key: PartitionKey) -> Option<PartitionStatus> {
         self.copier.lock().as_ref()?.status(key)
     }
@@ -131,7 +149,7 @@ impl LocalMirror {
             return SyncMirrorResponse { error_code: ErrorCode::StaleBrokerEpoch.code(), ..response };
         }
         if !request.groups.is_empty() {
-            let fence = self.fence(request.coordinator_epoch, request.copy_number);
+            let fence = self.fence(request.coordinator_epoch, request.copy_number, request.metadata_offset);
             let _under_way = self.copies.read().await;
             response.refused_groups = self.broker.destination.copy_offsets(request.groups, fence).await;
         }
@@ -156,7 +174,7 @@ impl LocalMirror {
         SyncMirrorResponse { uptime_ms: milliseconds(self.broker.started_at.elapsed()), ..response }
     }
 
-    fn fence(self: &Arc<Self>, epoch: i64, number: i64) -> CopyFence {
+    fn fence(self: &Arc<Self>, epoch: i64, number: i64, decided_at: i64) -> CopyFence {
         let mut newest = self.newest_copy.lock();
         if newest.0 != epoch || newest.1 < number {
             *newest = (epoch, number);
@@ -165,6 +183,7 @@ impl LocalMirror {
         Box::new(move |topic| {
             let image = mirror.broker.image.load();
             *mirror.newest_copy.lock() == (epoch, number)
+                && mirror.truncated_at.load(Ordering::SeqCst) <= decided_at
                 && coordinator_epoch(&image) == Some(epoch)
                 && find_topic(&image, &mirror.name, topic).is_some_and(|(_, it)| it.state == MirrorState::Mirroring)
         })

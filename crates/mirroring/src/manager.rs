@@ -143,6 +143,9 @@ impl MirrorManager {
                 }
                 mirror.coordinate();
             }
+            if let Some(delta) = delta.filter(|delta| delta.touched.mirrors()) {
+                mirror.local.follow_recoveries(delta);
+            }
             mirror.local.wake();
         }
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, ShareGroupConfig, StreamsGroupConfig, group_number};
-use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange, Mirroring, StreamsSettings};
+use dohle_group_coordinator::{
+    ClusterView, GroupSettings, KnownTopic, MetadataChange, Mirroring, StreamsSettings, Truncations,
+};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
 
@@ -14,6 +16,7 @@ use dohle_model::{BrokerId, TopicId};
 pub(crate) struct PublishedCluster {
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) settings: Arc<ArcSwap<ServerConfig>>,
+    pub(crate) truncations: Arc<ArcSwap<Truncations>>,
 }
 
 impl ClusterView for PublishedCluster {
@@ -33,6 +36,10 @@ impl ClusterView for PublishedCluster {
         let image = self.image.load();
         let racks_of = |replicas: &[BrokerId]| replicas.iter().filter_map(|id| rack(&image, *id).cloned()).collect();
         replicas(&image, id).map(racks_of).collect()
+    }
+
+    fn truncations(&self) -> Arc<Truncations> {
+        self.truncations.load_full()
     }
 
     fn mirroring(&self, id: TopicId) -> Option<Mirroring> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, built_in_assignor};
 use dohle_coordinator_runtime::CoordinatorBudget;
-use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
+use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy, Truncations};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId, TopicName};
@@ -36,6 +36,8 @@ pub(crate) struct Coordinators {
     pub(crate) groups: GroupCoordinator,
     pub(crate) transactions: TransactionCoordinator,
     pub(crate) shares: ShareCoordinator,
+    /// Where mirrors have truncated partitions since this broker started.
+    pub(crate) truncations: Arc<ArcSwap<Truncations>>,
     /// The memory that they share. `None` without a limit.
     pub(crate) budget: Option<Arc<CoordinatorBudget>>,
     replicas: Arc<ReplicaManager>,
@@ -114,10 +116,15 @@ impl Coordinators {
         let config = &settings.load();
         let budget = config.memory_budget().map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
         let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
+        let truncations = Arc::default();
         let groups = GroupCoordinator::new(
             GroupCoordinatorConfig { budget: budget.clone(), ..group_coordinator_config(config) },
             logs(CONSUMER_OFFSETS, codec(config.offsets_topic_compression_codec)),
-            Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
+            Arc::new(PublishedCluster {
+                image: Arc::clone(image),
+                settings: Arc::clone(settings),
+                truncations: Arc::clone(&truncations),
+            }),
             environment.clone(),
         );
         let (topics, features) = (Arc::clone(image), Arc::clone(image));
@@ -143,7 +150,7 @@ impl Coordinators {
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),
         );
-        let coordinators = Self { groups, transactions, shares, budget, replicas: Arc::clone(replicas) };
+        let coordinators = Self { groups, transactions, shares, truncations, budget, replicas: Arc::clone(replicas) };
         for (name, shards) in coordinators.by_topic() {
             if let Some(topic) = image.load().topic(name) {
                 coordinators.lead(shards, config.node_id, topic);

@@ -10,6 +10,7 @@ pub(crate) mod expiry;
 pub(crate) mod fetch;
 pub(crate) mod store;
 mod transactions;
+mod truncation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use crate::share::persister::SharePersister;
 
 impl GroupCoordinator {
     /// Gives groups the offsets that they have at the source of a mirror, and writes only those that differ. A shard
-    /// asks `mirrored` as it decides, so that no offset passes a stop in a queue.
+    /// asks `mirrored` as it decides, so that no offset passes a stop in a queue. The offset -1 deletes one.
     ///
     /// Returns the groups that may lack some of their offsets. Besides the errors of a commit, the reasons are
     /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` for a group of another kind, and `OPERATION_NOT_ATTEMPTED` if `mirrored`
@@ -55,6 +55,12 @@ impl GroupCoordinator {
         let topics = Arc::new(topics);
         // A shard that fails keeps its offsets until the next time.
         self.0.runtime.request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), responder)).await;
+    }
+
+    /// Moves back the offsets beyond the [truncations](crate::ClusterView::truncations). A shard that is loaded later
+    /// does so by itself.
+    pub async fn on_truncated(&self) {
+        self.0.runtime.request_all(GroupRequest::Truncated).await;
     }
 
     /// `None` if a partition does not exist.

@@ -29,7 +29,7 @@ use crate::offsets::commit::{Commit, CommitPartition, CommitResult, CommitTopic}
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
 use crate::shard::GroupShard;
-use crate::{ClusterView, GroupSettings, KnownTopic, Mirroring, StreamsSettings, TopicFilter};
+use crate::{ClusterView, GroupSettings, KnownTopic, Mirroring, StreamsSettings, TopicFilter, Truncations};
 
 /// The group id for tests with a single group.
 pub(crate) const GROUP: &str = "group";
@@ -39,7 +39,11 @@ pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
 
 /// The topics that exist: all names, except for those that a test has given another id or none. All or none are mirrored.
 #[derive(Debug, Default)]
-pub(crate) struct Topics(pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>, pub(crate) Mutex<Option<Mirroring>>);
+pub(crate) struct Topics(
+    pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>,
+    pub(crate) Mutex<Option<Mirroring>>,
+    pub(crate) Mutex<Truncations>,
+);
 
 impl ClusterView for Topics {
     fn topic(&self, name: &str) -> Option<KnownTopic> {
@@ -57,6 +61,10 @@ impl ClusterView for Topics {
 
     fn mirroring(&self, _: TopicId) -> Option<Mirroring> {
         *self.1.lock().unwrap()
+    }
+
+    fn truncations(&self) -> Arc<Truncations> {
+        Arc::new(self.2.lock().unwrap().clone())
     }
 
     fn racks(&self, _: TopicId) -> Vec<Vec<String>> {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_model::{LeaderEpoch, TopicId};
+use dohle_coordinator_runtime::CoordinatorError;
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 
 use super::machine::{Machine, TOPIC_ID, commit_of};
 use crate::inputs::GroupRequest;
 use crate::offsets::commit::Commit;
-use crate::{Mirroring, TopicFilter};
+use crate::{Mirroring, TopicFilter, Truncation};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -80,4 +81,28 @@ fn the_retention_begins_anew_at_the_stop() {
     assert_eq!(machine.fetch("topic"), 7);
     machine.advance(2 * DAY);
     assert_eq!(machine.fetch("topic"), -1);
+}
+
+#[test]
+fn a_negative_offset_deletes_the_copy() {
+    let mut machine = mirror();
+    assert_eq!([7, -1, -1].map(|offset| copy(&mut machine, at(offset))), [ErrorCode::None; 3]);
+    assert!(matches!(machine.log[..], [_, (_, None)]), "{:?}", machine.log);
+}
+
+#[test]
+fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another_coordinator() {
+    let mut machine = mirror();
+    copy(&mut machine, at(100));
+    let cut = Truncation { offset: 80, at_ms: machine.now.wall_ms };
+    machine.topics.2.lock().unwrap().insert((TopicId(TOPIC_ID), PartitionIndex(0)), cut);
+    assert_eq!(machine.replayed().fetch("topic"), 80);
+
+    machine.append_result = Err(CoordinatorError::NotAvailable);
+    drop(machine.request(GroupRequest::Truncated));
+    machine.append_result = Ok(());
+    machine.advance(Duration::from_secs(1));
+    assert_eq!(machine.fetch("topic"), 80);
+    copy(&mut machine, at(100));
+    assert_eq!(machine.replayed().fetch("topic"), 100);
 }

@@ -1,19 +1,19 @@
 //! One attempt at a planned cut-over. Only its last step changes the mirror.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
-use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, UpdateMirrorRequest};
+use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest};
 use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::ends::{EndKind, SourceEnds};
 use super::groups::SourceGroups;
 use super::obstacles::Selection;
 use super::progress::Progress;
-use super::snapshot::Snapshot;
 use super::{Coordinator, POLL_INTERVAL};
 use crate::SourceError;
 use crate::local_mirror::find_topic;
@@ -132,8 +132,19 @@ impl Attempt<'_> {
         self.delays.clear();
         let later = coordinator.read_groups(true).await?;
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
+        self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)
+    }
+
+    /// A broker that is cut off from its controller still answers as the leader, while its successor takes records.
+    async fn check_leaders(&self, ends: &SourceEnds) -> Result<(), Obstacles> {
+        let source = &self.coordinator.source;
+        let request = &MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+        let check = |broker| async move {
+            require_none(self.selection.outdated_ends(ends, &source.ask(Some(broker), request).await?))
+        };
+        try_join_all(source.brokers().into_iter().map(check)).await.map(drop)
     }
 
     async fn obstacles_in_records(&self, ends: &SourceEnds) -> Vec<String> {
@@ -175,17 +186,19 @@ impl Attempt<'_> {
     /// The offsets also wait for the topics that stay mirrored, which may have the output of these groups.
     async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
         let (coordinator, selection) = (self.coordinator, self.selection);
-        if !groups.groups.values().any(|group| selection.is_used_by(group)) {
+        let ids = BTreeSet::from_iter(selection.ids());
+        let has_copies = coordinator.history.lock().await.copied.topics().any(|id| ids.contains(&id));
+        if !has_copies && !groups.groups.values().any(|group| selection.is_used_by(group)) {
             return Ok(groups);
         }
-        let mut snapshot = Snapshot { groups, ends: coordinator.read_ends(EndKind::HighWatermark).await? };
+        let mut snapshot = coordinator.snapshot_of(groups).await?;
         let copy = coordinator.until_reached(&mut snapshot, |finding| self.delays = vec![finding.message]).await;
-        let Some(copy) = copy.filter(|copy| selection.topics.values().all(|id| copy.whole_topics.contains(id))) else {
+        let Some(copy) = copy.filter(|copy| ids.is_subset(&copy.whole_topics)) else {
             return Err(Obstacles(vec!["A topic has changed while the offsets were being copied.".to_owned()]));
         };
         self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
         let mut refused = coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
-        let is_needed = |id: &String| snapshot.groups.groups.get(id).is_some_and(|group| selection.is_used_by(group));
+        let is_needed = |id: &String| snapshot.groups.groups.get(id).is_none_or(|group| selection.is_used_by(group));
         refused.retain(|finding| finding.group.iter().all(is_needed));
         require_none(refused.into_iter().map(|finding| finding.message).collect())?;
         Ok(snapshot.groups)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_metadata::Image;
 use dohle_model::{TopicId, TopicName};
+use dohle_protocol::messages::MetadataResponse;
 use dohle_protocol::mirrors::MirrorState;
 
 use super::ends::{End, SourceEnds};
@@ -31,7 +32,8 @@ impl Selection<'_> {
 
     pub(super) fn obstacles_in_states(&self, image: &Image) -> Vec<String> {
         let (mirrors, mut obstacles) = (image.mirrors(), Vec::new());
-        if self.is_whole_mirror && mirrors.get(self.mirror).is_some_and(|mirror| mirror.state == MirrorState::Paused) {
+        // Even if the topics are resumed, their ACLs do not follow then.
+        if mirrors.get(self.mirror).is_some_and(|mirror| mirror.state == MirrorState::Paused) {
             return vec!["The mirror is paused. Run `dohle mirror resume` first.".to_owned()];
         }
         for (name, id) in &self.topics {
@@ -108,6 +110,18 @@ impl Selection<'_> {
         };
         let moved = ids.into_iter().filter(has_moved);
         moved.map(|id| group_warning(id, "still commits offsets at the source. Stop its consumers").message).collect()
+    }
+
+    /// Finds the topics in which a broker of the source knows of later leaders, or of more partitions.
+    pub(super) fn outdated_ends(&self, ends: &SourceEnds, metadata: &MetadataResponse) -> Vec<String> {
+        let outdated = metadata.topics.iter().filter_map(|topic| {
+            let name = topic.name.as_deref().filter(|name| self.topics.contains_key(*name))?;
+            let epoch = |index| {
+                Some(ends.topics.get(name)?.ends.get(usize::try_from(index).ok()?)?.as_ref().ok()?.leader_epoch)
+            };
+            topic.partitions.iter().any(|it| Some(it.leader_epoch) > epoch(it.partition_index)).then_some(name)
+        });
+        outdated.map(|name| format!("The brokers of the source do not agree on the leaders of {name}.")).collect()
     }
 
     pub(super) fn moved_ends(&self, before: &SourceEnds, after: &SourceEnds) -> Vec<String> {

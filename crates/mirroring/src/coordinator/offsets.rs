@@ -13,11 +13,14 @@ use dohle_protocol::mirrors::MirrorState;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::deletions::CopiedPartitions;
 use super::ends::EndKind;
+use super::groups::SourceGroups;
 use super::progress::{Progress, ask, unfenced_brokers};
 use super::snapshot::{OffsetCopy, Snapshot};
 use super::status::{Activity, group_warning};
 use super::{Coordinator, POLL_INTERVAL, RETRY_INTERVAL};
+use crate::SourceError;
 use crate::local_mirror::age_ms;
 
 /// A request takes no further group once it has so many offsets, or bytes of text.
@@ -34,6 +37,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct CommitHistory {
     read_at: Option<Instant>,
     expired_at: Option<Instant>,
+    pub(super) copied: CopiedPartitions,
 }
 
 impl Coordinator {
@@ -49,7 +53,7 @@ impl Coordinator {
     /// Returns `None` unless all offsets were copied. The status has the reasons.
     async fn copy_snapshot(&self) -> Option<()> {
         let groups = self.read_groups(false).await.ok()?;
-        let mut snapshot = Snapshot { groups, ends: self.read_ends(EndKind::HighWatermark).await.ok()? };
+        let mut snapshot = self.snapshot_of(groups).await.ok()?;
         let waiting_since = Instant::now();
         let on_wait = |finding| {
             if waiting_since.elapsed() >= USUAL_WAIT {
@@ -64,6 +68,11 @@ impl Coordinator {
             self.commit(&mut history, &snapshot, copy?).await;
         }
         (self.local.status.lock().offsets_read_at >= read_at).then_some(())
+    }
+
+    pub(super) async fn snapshot_of(&self, groups: SourceGroups) -> Result<Snapshot, SourceError> {
+        let follows_copies = self.history.lock().await.copied.topics().next().is_some();
+        Ok(Snapshot { groups, ends: self.read_ends(EndKind::HighWatermark).await?, follows_copies })
     }
 
     /// Waits until the mirror has the records of a snapshot. Returns `None` if the source has lost some of them, or if
@@ -93,14 +102,18 @@ impl Coordinator {
         &self,
         history: &mut CommitHistory,
         snapshot: &Snapshot,
-        copy: OffsetCopy,
+        mut copy: OffsetCopy,
     ) -> Vec<DescribedFinding> {
         let (read_at, count) = (snapshot.groups.started_at, copy.groups.len());
         history.read_at = history.read_at.max(Some(read_at));
-        let (refused, unread) = (self.send_offsets(copy.groups).await, snapshot.groups.problems());
-        let is_complete = unread.is_empty()
-            && snapshot.groups.groups.values().all(|group| group.pending_topics.is_empty())
-            && refused.values().all(|code| *code == ErrorCode::NonEmptyGroup);
+        let unread = snapshot.groups.problems();
+        let has_all = unread.is_empty() && snapshot.groups.groups.values().all(|group| group.pending_topics.is_empty());
+        let deleted = if has_all { history.copied.add_deletions(&mut copy) } else { CopiedPartitions::default() };
+        let deletions = copy.groups.split_off(count);
+        let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
+        refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
+        history.copied.settle(&deleted, &refused);
+        let is_complete = has_all && refused.values().all(|code| *code == ErrorCode::NonEmptyGroup);
         let refused: Vec<_> = refused.iter().map(|(id, code)| explain(id, *code)).collect();
         {
             let mut status = self.local.status.lock();
@@ -131,8 +144,9 @@ impl Coordinator {
     }
 
     /// Returns the errors by group.
-    async fn send_offsets(&self, mut groups: Vec<CopiedGroup>) -> BTreeMap<String, ErrorCode> {
+    async fn send_offsets(&self, mut groups: Vec<CopiedGroup>, metadata_offset: i64) -> BTreeMap<String, ErrorCode> {
         let copy_number = self.local.broker.copy_count.fetch_add(1, Ordering::Relaxed);
+        let header = SyncMirrorRequest { metadata_offset, copy_number, ..Default::default() };
         let (started_at, mut refused) = (Instant::now(), BTreeMap::new());
         loop {
             let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
@@ -142,8 +156,7 @@ impl Coordinator {
                     by_coordinator.entry(coordinator).or_default().push(group);
                 }
             }
-            let calls: Vec<_> =
-                by_coordinator.iter().map(|(id, groups)| self.send_to(*id, copy_number, groups)).collect();
+            let calls: Vec<_> = by_coordinator.iter().map(|(id, groups)| self.send_to(*id, &header, groups)).collect();
             let answers = join_all(calls).await;
             refused.extend(answers.into_iter().flatten());
             refused.retain(|_, code| *code != ErrorCode::None);
@@ -161,7 +174,7 @@ impl Coordinator {
     async fn send_to(
         &self,
         broker: BrokerId,
-        copy_number: i64,
+        header: &SyncMirrorRequest,
         mut groups: &[&CopiedGroup],
     ) -> BTreeMap<String, ErrorCode> {
         let mut codes = BTreeMap::new();
@@ -169,7 +182,7 @@ impl Coordinator {
             let batch;
             (batch, groups) = groups.split_at(batch_length(groups));
             let groups = batch.iter().copied().cloned().collect();
-            let request = SyncMirrorRequest { copy_number, groups, ..Default::default() };
+            let request = SyncMirrorRequest { groups, ..header.clone() };
             let Ok(response) = ask(&self.local, broker, request).await else { break };
             codes.extend(batch.iter().map(|group| (group.group_id.clone(), ErrorCode::None)));
             for group in response.refused_groups {

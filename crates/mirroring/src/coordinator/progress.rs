@@ -50,7 +50,11 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) async fn read(local: &Arc<LocalMirror>, image: Arc<Image>, topics: &[TopicId]) -> Self {
         let (asked_at, brokers) = (Instant::now(), unfenced_brokers(&image));
-        let request = SyncMirrorRequest { topics: topics.iter().map(|id| id.0).collect(), ..Default::default() };
+        let request = SyncMirrorRequest {
+            metadata_offset: image.metadata_offset(),
+            topics: topics.iter().map(|id| id.0).collect(),
+            ..Default::default()
+        };
         let calls: Vec<_> = brokers.iter().map(|broker| ask(local, *broker, request.clone())).collect();
         let responses = join_all(calls).await;
         let mut progress = Self { image, asked_at, partitions: BTreeMap::new(), silent: Vec::new() };
@@ -102,7 +106,7 @@ pub(super) fn unfenced_brokers(image: &Image) -> Vec<BrokerId> {
     image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
 }
 
-/// Sends a request to a broker, which may be this one. It answers once it has the metadata that this one has now.
+/// Sends a request to a broker, which may be this one. It answers once it has the metadata that the request names.
 pub(super) async fn ask(
     local: &Arc<LocalMirror>,
     broker: BrokerId,
@@ -112,7 +116,6 @@ pub(super) async fn ask(
     let request = SyncMirrorRequest {
         name: local.name.clone(),
         coordinator_epoch: image.broker(own_id).map_or(-1, |own| own.epoch.0),
-        metadata_offset: image.metadata_offset(),
         ..request
     };
     let response = if broker == own_id {

@@ -18,11 +18,15 @@ use crate::local_mirror::find_topic;
 pub(super) struct Snapshot {
     pub(super) groups: SourceGroups,
     pub(super) ends: SourceEnds,
+    /// Whether there are earlier copies, whose deletion has to wait like a commit.
+    pub(super) follows_copies: bool,
 }
 
 /// What may be committed of a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct OffsetCopy {
+    /// The offset of the metadata with which this was decided.
+    pub(super) metadata_offset: i64,
     pub(super) groups: Vec<CopiedGroup>,
     /// The topics of which no partition is left out.
     pub(super) whole_topics: BTreeSet<TopicId>,
@@ -39,8 +43,9 @@ impl Snapshot {
     /// Returns what to commit, or the first partition that has to be waited for.
     pub(super) fn decide(&self, mirror: &str, progress: &Progress) -> Result<OffsetCopy, DescribedFinding> {
         let (image, mut copy, mut reached) = (&progress.image, OffsetCopy::default(), BTreeMap::new());
+        copy.metadata_offset = image.metadata_offset();
         let mut topics_with_offsets = self.groups.groups.values().flat_map(|group| group.offsets.keys());
-        if !topics_with_offsets.any(|name| self.ends.topics.contains_key(name)) {
+        if !self.follows_copies && !topics_with_offsets.any(|name| self.ends.topics.contains_key(name)) {
             let ids = image.mirrors().topics_of(mirror).map(|(id, _)| id);
             let is_listed = |id: &TopicId| {
                 self.ends.of(*id, MirrorState::Mirroring).is_some_and(|topic| topic.ends.iter().all(Result::is_ok))

@@ -9,6 +9,7 @@ use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_metadata::{Image, Replay};
 use dohle_model::{BrokerId, PartitionIndex, TopicId, Uuid};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::MetadataResponse;
 use dohle_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use dohle_protocol::messages::sync_mirror_response::PartitionProgress;
@@ -17,6 +18,7 @@ use dohle_protocol::records::metadata::mirror_record::{FailureEntry, MirrorEntry
 use dohle_protocol::records::metadata::{FeatureLevelRecord, MirrorRecord, PartitionRecord, TopicRecord};
 use tokio::time::Instant;
 
+use super::deletions::CopiedPartitions;
 use super::ends::{End, SourceEnds, TopicEnds};
 use super::groups::{SourceGroup, SourceGroups, SourceOffset};
 use super::obstacles::Selection;
@@ -149,7 +151,7 @@ fn assert_one(obstacles: &[String], part: &str) {
 
 #[test]
 fn offsets_of_the_input_wait_for_the_output() {
-    let snapshot = Snapshot { groups: groups(7), ends: ends(&[10]) };
+    let snapshot = Snapshot { follows_copies: false, groups: groups(7), ends: ends(&[10]) };
     for (change, cause) in SHORTFALLS {
         let finding = snapshot.decide(MIRROR, &progress(change)).unwrap_err();
         assert_eq!(finding.message, format!("The offsets wait for output-0, which {cause}."));
@@ -160,7 +162,9 @@ fn offsets_of_the_input_wait_for_the_output() {
 #[test]
 fn offsets_keep_their_details_and_stay_within_the_records() {
     for (committed, expected) in [(7, 7), (99, 10)] {
-        let copy = Snapshot { groups: groups(committed), ends: ends(&[10]) }.decide(MIRROR, &progress(|_| {})).unwrap();
+        let copy = Snapshot { follows_copies: false, groups: groups(committed), ends: ends(&[10]) }
+            .decide(MIRROR, &progress(|_| {}))
+            .unwrap();
         let it = &copy.groups[0].offsets[0];
         assert_eq!((it.topic_id, it.offset, it.leader_epoch, &*it.metadata), (INPUT.0, expected, 3, "note"));
     }
@@ -169,8 +173,11 @@ fn offsets_keep_their_details_and_stay_within_the_records() {
 #[test]
 fn offsets_wait_for_new_partitions_and_for_new_topics_while_these_exist() {
     let waits_for = |snapshot: &Snapshot| snapshot.decide(MIRROR, &progress(|_| {})).err().and_then(|it| it.topic);
-    assert_eq!(waits_for(&Snapshot { groups: groups(7), ends: ends(&[10, 1]) }).as_deref(), Some("output"));
-    let mut snapshot = Snapshot { groups: groups(7), ends: ends(&[10]) };
+    assert_eq!(
+        waits_for(&Snapshot { follows_copies: false, groups: groups(7), ends: ends(&[10, 1]) }).as_deref(),
+        Some("output")
+    );
+    let mut snapshot = Snapshot { follows_copies: false, groups: groups(7), ends: ends(&[10]) };
     snapshot.ends.topics.insert("new".into(), topic_ends(&[1]));
     assert_eq!(waits_for(&snapshot).as_deref(), Some("new"));
     assert!(snapshot.refresh(&ends(&[10])));
@@ -179,7 +186,7 @@ fn offsets_wait_for_new_partitions_and_for_new_topics_while_these_exist() {
 
 #[test]
 fn partitions_that_cannot_advance_are_left_out_and_reported() {
-    let snapshot = Snapshot { groups: groups(7), ends: ends(&[50]) };
+    let snapshot = Snapshot { follows_copies: false, groups: groups(7), ends: ends(&[50]) };
     for (progress, cause) in without_output() {
         let copy = snapshot.decide(MIRROR, &progress).unwrap();
         assert!(copy.left_out[0].message.contains(cause), "{copy:?}");
@@ -189,7 +196,7 @@ fn partitions_that_cannot_advance_are_left_out_and_reported() {
 
 #[test]
 fn a_snapshot_keeps_its_first_known_ends_unless_the_source_truncates() {
-    let mut snapshot = Snapshot { groups: groups(7), ends: ends(&[-1]) };
+    let mut snapshot = Snapshot { follows_copies: false, groups: groups(7), ends: ends(&[-1]) };
     assert!(snapshot.decide(MIRROR, &progress(|_| {})).is_err());
     for later in [10, 500, -1] {
         assert!(snapshot.refresh(&ends(&[later])));
@@ -302,4 +309,23 @@ fn records_after_a_stop_are_counted_unless_the_source_has_another_history() {
     let mut reversed = topic_ends(&[20]);
     reversed.ends[0].as_mut().unwrap().leader_epoch = 2 * BASE_EPOCH;
     assert_eq!(count(reversed), None);
+}
+
+#[test]
+fn a_deletion_is_repeated_until_it_succeeds_unless_the_group_has_moved_here() {
+    let mut copied = CopiedPartitions::default();
+    let mut round = |has_group: bool, has_topic: bool, refusal: Option<ErrorCode>| {
+        let mut snapshot = Snapshot { follows_copies: true, groups: groups(7), ends: ends(&[10]) };
+        snapshot.groups.groups.retain(|_, _| has_group);
+        let mut progress = progress(|_| {});
+        progress.partitions.values_mut().for_each(|it| it.is_topic_deleted = !has_topic);
+        let mut copy = snapshot.decide(MIRROR, &progress).unwrap();
+        let deleted = copied.add_deletions(&mut copy);
+        copied.settle(&deleted, &refusal.map(|code| ("app".to_owned(), code)).into_iter().collect());
+        copy.groups.last().map(|group| group.offsets[0].offset)
+    };
+    assert_eq!([round(true, true, None), round(true, true, None), round(false, false, None)], [Some(7), Some(7), None]);
+    assert_eq!(round(false, true, Some(ErrorCode::NotCoordinator)), Some(-1));
+    assert_eq!([round(false, true, None), round(false, true, None)], [Some(-1), None]);
+    assert_eq!([round(true, true, Some(ErrorCode::NonEmptyGroup)), round(false, true, None)], [Some(7), None]);
 }

@@ -1,0 +1,63 @@
+//! Lets the deletion of offsets follow, with which an operator makes a group start anew. Only offsets that this
+//! coordinator has copied are deleted, because the others may belong to readers in this cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_model::{TopicId, Uuid};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::sync_mirror_request::{CopiedGroup, CopiedOffset};
+
+use super::snapshot::OffsetCopy;
+
+/// Stands for the deletion of an offset.
+const NO_OFFSET: i64 = -1;
+
+/// The partitions with copied offsets, by the id of the group and whether it is a share group.
+#[derive(Debug, Default)]
+pub(super) struct CopiedPartitions(BTreeMap<(String, bool), BTreeSet<(Uuid, i32)>>);
+
+impl CopiedPartitions {
+    pub(super) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.0.values().flatten().map(|(id, _)| TopicId(*id))
+    }
+
+    /// Notes a copy that has all groups of the source, and adds the deletions of what it lacks. Returns these.
+    pub(super) fn add_deletions(&mut self, copy: &mut OffsetCopy) -> Self {
+        let mut deleted = self.0.clone();
+        for group in &copy.groups {
+            let key = (group.group_id.clone(), group.is_share_group);
+            let present: BTreeSet<_> = group.offsets.iter().map(|it| (it.topic_id, it.partition_index)).collect();
+            deleted.entry(key.clone()).or_default().retain(|partition| !present.contains(partition));
+            self.0.entry(key).or_default().extend(present);
+        }
+        deleted.retain(|(group_id, is_share_group), partitions| {
+            partitions.retain(|(id, _)| copy.whole_topics.contains(&TopicId(*id)));
+            if !partitions.is_empty() {
+                let deletion = |&(topic_id, partition_index)| CopiedOffset {
+                    topic_id,
+                    partition_index,
+                    offset: NO_OFFSET,
+                    ..Default::default()
+                };
+                let offsets = partitions.iter().map(deletion).collect();
+                copy.groups.push(CopiedGroup { group_id: group_id.clone(), is_share_group: *is_share_group, offsets });
+            }
+            !partitions.is_empty()
+        });
+        Self(deleted)
+    }
+
+    /// Forgets the deletions that have succeeded, and the groups that have moved to this cluster.
+    pub(super) fn settle(&mut self, deleted: &Self, refused: &BTreeMap<String, ErrorCode>) {
+        self.0.retain(|key, partitions| {
+            match (refused.get(&key.0), deleted.0.get(key)) {
+                (Some(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion), _) => {
+                    partitions.clear()
+                }
+                (None, Some(deleted)) => partitions.retain(|partition| !deleted.contains(partition)),
+                _ => {}
+            }
+            !partitions.is_empty()
+        });
+    }
+}
