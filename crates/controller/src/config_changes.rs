@@ -23,7 +23,7 @@ use dohle_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRe
 
 use crate::decision::{ApiError, Context, Decision, MIN_INSYNC_REPLICAS, RECORDS_MAX, Requester, TOO_MANY_RECORDS};
 use crate::own_settings::scope_of;
-use crate::{readable_records, tiering};
+use crate::{MirrorConfigs, readable_records, tiering};
 
 /// The maximum length of a value in UTF-16 code units, as in Kafka.
 const VALUE_LENGTH_MAX: usize = i16::MAX as usize;
@@ -31,7 +31,7 @@ const VALUE_LENGTH_MAX: usize = i16::MAX as usize;
 const CORDONED_DIRECTORIES: &str = "cordoned.log.dirs";
 
 /// The new value of a property, or `None` if it is removed.
-type NewValue = (String, Option<String>);
+pub(crate) type NewValue = (String, Option<String>);
 
 /// A resource as named in the request, with its result.
 type Outcome = (i8, String, Result<(), ApiError>);
@@ -42,7 +42,7 @@ pub(crate) fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
     requester: &Requester,
 ) -> Decision<IncrementalAlterConfigsResponse> {
-    let mut changes = Changes::default();
+    let (mut changes, mut mirrors) = (Changes::default(), MirrorConfigs::default());
     for resource in &request.resources {
         let mut operations = Vec::with_capacity(resource.configs.len());
         for config in &resource.configs {
@@ -58,6 +58,7 @@ pub(crate) fn incremental_alter_configs(
             let current = context.image.overrides(resource);
             let changed = apply(resource, &current, &operations)?;
             check(context, resource, current, &changed, requester)?;
+            mirrors.check_change(context.image, resource, &changed)?;
             Ok(changed)
         });
     }
@@ -71,7 +72,7 @@ pub(crate) fn alter_configs(
     request: &AlterConfigsRequest,
     requester: &Requester,
 ) -> Decision<AlterConfigsResponse> {
-    let mut changes = Changes::default();
+    let (mut changes, mut mirrors) = (Changes::default(), MirrorConfigs::default());
     for resource in &request.resources {
         let wanted = || resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
         changes.add(resource.resource_type, &resource.resource_name, |resource| {
@@ -81,6 +82,7 @@ pub(crate) fn alter_configs(
             let gone = current.keys().filter(|name| !names.contains(*name)).map(|name| (name.clone(), None));
             let changed: Vec<NewValue> = set.chain(gone).collect();
             check(context, resource, current.clone(), &changed, requester)?;
+            mirrors.check_change(context.image, resource, &changed)?;
             Ok(changed)
         });
     }
@@ -91,6 +93,21 @@ pub(crate) fn alter_configs(
     };
     let responses = response.into_iter().map(result).collect();
     Decision { records, response: AlterConfigsResponse { responses, ..Default::default() } }
+}
+
+/// The records for a change by a mirror, with the same checks. It must leave `min.insync.replicas` alone.
+pub(crate) fn checked_records(
+    context: &Context<'_>,
+    resource: &ConfigResource,
+    mut values: Vec<NewValue>,
+) -> Result<Vec<MetadataRecord>, ApiError> {
+    let current = context.image.overrides(resource);
+    values.retain(|(name, value)| current.get(name) != value.as_ref());
+    check(context, resource, current, &values, &Requester::Node)?;
+    let (resource_type, resource_name) = resource.type_and_name();
+    let record =
+        |(name, value)| ConfigRecord { resource_type, resource_name: resource_name.clone(), name, value }.into();
+    Ok(values.into_iter().map(record).collect())
 }
 
 fn incremental(outcomes: Vec<Outcome>) -> IncrementalAlterConfigsResponse {

@@ -9,9 +9,9 @@ use dohle_metadata::{Image, Replay};
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
     AdmitStopRequest, AdmitStopResponse, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
-    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, AlterPartitionRequest,
-    AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse, AlterMirrorRequest,
+    AlterMirrorResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, CreateAclsRequest, CreateAclsResponse, CreateDelegationTokenRequest,
@@ -22,6 +22,7 @@ use dohle_protocol::messages::{
     RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest, ReportLogsResponse,
     RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
     UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    UpdateMirrorRequest, UpdateMirrorResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
@@ -29,7 +30,7 @@ use dohle_seams::{Randomness, RandomnessExt, WallClock};
 
 use crate::balancing::LoadReports;
 use crate::decision::Requester;
-use crate::decision::{Context, Decision};
+use crate::decision::{ApiError, Context, Decision};
 use crate::delegation_tokens::{DelegationTokens, expired_tokens};
 use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::{Headroom, PartitionBudget};
@@ -39,7 +40,7 @@ use crate::sessions::Sessions;
 use crate::update_features::QuorumKind;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
-    create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership,
+    create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership, mirrors,
     partition_reassignments, producer_ids, quota_changes, registration, restore_topic, update_features,
 };
 
@@ -249,6 +250,20 @@ impl Controller {
         self.mutate(requester, now, |context, quota, headroom| {
             restore_topic::restore_topic(context, request, quota, headroom)
         })
+    }
+
+    /// Handles AlterMirror, version 0. Errors are in the response, for the request or per topic.
+    pub fn alter_mirror(&mut self, request: &AlterMirrorRequest) -> AlterMirrorResponse {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let decision =
+            mirrors::alter_mirror(&context, &self.settings.cluster_id, request, self.settings.clock.now_ms());
+        self.adopt(decision)
+    }
+
+    /// Handles UpdateMirror, version 0. Errors are in the response, for the request or per item.
+    pub fn update_mirror(&mut self, request: &UpdateMirrorRequest, now: Duration) -> UpdateMirrorResponse {
+        let now_ms = self.settings.clock.now_ms();
+        mirrors::update_mirror(self, request, now, now_ms)
     }
 
     /// Handles AlterPartitionReassignments, versions 0 and 1. Errors are in the response, per partition.
@@ -559,6 +574,17 @@ impl Controller {
     pub(crate) fn change(&mut self, decide: impl FnOnce(&Context<'_>) -> Vec<MetadataRecord>) {
         let records = decide(&context(&self.settings, &self.config, &self.decided, &self.voters));
         self.adopt(Decision { records, response: () });
+    }
+
+    /// Adds one step of a request to the batch, unless it is refused.
+    pub(crate) fn try_change(
+        &mut self,
+        now: Duration,
+        decide: impl FnOnce(&Context<'_>, &mut Headroom<'_>) -> Result<Vec<MetadataRecord>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let context = context(&self.settings, &self.config, &self.decided, &self.voters);
+        let records = decide(&context, &mut self.budget.headroom(&context, now))?;
+        self.adopt(Decision { records, response: Ok(()) })
     }
 
     #[cfg(test)]

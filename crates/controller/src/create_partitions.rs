@@ -11,6 +11,7 @@ use dohle_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mirrors::check_new_partitions;
 use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::partition_budget::Headroom;
@@ -33,7 +34,9 @@ pub(crate) fn create_partitions(
     // for long.
     let mut unfit_count = 0;
     for topic in request.topics.iter().filter(|topic| !twice.contains(topic.name.as_str())) {
-        let added = new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count).and_then(|added| {
+        let added = check_new_partitions(context.image, &topic.name)
+            .and_then(|()| new_partitions(context, topic, RECORDS_MAX - records.len() - unfit_count));
+        let added = added.and_then(|added| {
             headroom.check(&added).inspect_err(|_| unfit_count += added.len())?;
             quota.take(added.len())?;
             headroom.take(&added);
@@ -53,7 +56,7 @@ fn result(name: &str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicRes
 }
 
 /// The new partitions of a topic, at most `records_max`.
-fn new_partitions(
+pub(crate) fn new_partitions(
     context: &Context<'_>,
     asked: &CreatePartitionsTopic,
     records_max: usize,

@@ -110,7 +110,7 @@ fn refusal(name: &str, error: ApiError) -> CreatableTopicResult {
 /// A validated topic.
 pub(crate) struct NewTopic {
     name: TopicName,
-    id: Uuid,
+    pub(crate) id: Uuid,
     overrides: BTreeMap<String, String>,
     replication_factor: usize,
     partition_count: usize,

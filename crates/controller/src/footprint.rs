@@ -7,12 +7,23 @@ use std::collections::BTreeMap;
 
 use dohle_metadata::{Image, TopicImage, config_resource_type};
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
-use dohle_protocol::records::metadata::MetadataRecord;
+use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord};
 
 /// A partition in the metadata, which every node has.
 const PARTITION_BYTES: usize = 1 << 10;
 /// A replica and its log, on the broker that hosts it.
 const REPLICA_BYTES: usize = 4 << 10;
+/// The entry of a topic that is or was mirrored.
+const MIRROR_TOPIC_BYTES: usize = 512;
+
+/// An ACL, a quota or a setting that a mirror has copied. These count, because a source decides how many there are.
+fn copy_bytes(key: &str) -> usize {
+    1024 + 4 * key.len()
+}
+
+fn copies_bytes(image: &Image, mirror: &str) -> usize {
+    image.mirrors().copies(mirror).map(copy_bytes).sum()
+}
 
 /// A topic without its partitions. Several indexes have a copy of its name.
 fn topic_bytes(name: &str) -> usize {
@@ -40,6 +51,7 @@ impl Footprint {
             footprint.metadata_bytes += metadata_bytes(image, topic);
             topic.partitions().for_each(|(_, partition)| footprint.add_replicas(partition.replicas.iter().copied()));
         }
+        footprint.metadata_bytes += image.mirrors().all().map(|it| copies_bytes(image, &it.name)).sum::<usize>();
         footprint
     }
 
@@ -78,8 +90,19 @@ impl Footprint {
                 self.metadata_bytes = self.metadata_bytes.saturating_sub(metadata_bytes(before, topic));
                 topic.partitions().for_each(|(_, partition)| self.remove_replicas(&partition.replicas));
             }
+            MetadataRecord::Mirror(record) => self.follow_mirrors(before, record),
             _ => {}
         }
+    }
+
+    fn follow_mirrors(&mut self, before: &Image, record: &MirrorRecord) {
+        let new_topics = record.topics.iter().filter(|it| before.mirrors().topic(TopicId(it.topic_id)).is_none());
+        let copies = |is_removed| -> usize {
+            record.copies.iter().filter(|it| it.is_removed == is_removed).map(|it| copy_bytes(&it.key)).sum()
+        };
+        let deleted = record.mirrors.iter().filter(|it| it.state == 0).map(|it| copies_bytes(before, &it.name));
+        self.metadata_bytes += new_topics.count() * MIRROR_TOPIC_BYTES + copies(false);
+        self.metadata_bytes = self.metadata_bytes.saturating_sub(copies(true) + deleted.sum::<usize>());
     }
 
     fn add_replicas(&mut self, brokers: impl Iterator<Item = BrokerId>) {
@@ -101,5 +124,6 @@ impl Footprint {
 /// A topic in the metadata, with its settings and partitions.
 fn metadata_bytes(image: &Image, topic: &TopicImage) -> usize {
     let settings: usize = image.topic_overrides(&topic.name).values().map(String::as_str).map(setting_bytes).sum();
-    topic_bytes(&topic.name) + settings + topic.partition_count() * PARTITION_BYTES
+    let mirrored = image.mirrors().topic(topic.id).map_or(0, |_| MIRROR_TOPIC_BYTES);
+    topic_bytes(&topic.name) + settings + mirrored + topic.partition_count() * PARTITION_BYTES
 }

@@ -1,7 +1,7 @@
 //! A partition to be created: its replicas, and which of them are live.
 
 use dohle_metadata::Image;
-use dohle_model::{BrokerId, DirectoryId, Uuid};
+use dohle_model::{BrokerId, DirectoryId, TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::PartitionRecord;
 
@@ -34,7 +34,8 @@ impl NewPartition {
             replicas: ids(&self.replicas),
             isr: ids(&self.isr),
             leader: self.isr[0].0,
-            leader_epoch: 0,
+            // Lower epochs belong to the source, even after the stop: a reversal tells the records apart by that.
+            leader_epoch: context.image.mirrors().topic(TopicId(topic_id)).map_or(0, |topic| topic.base_epoch.0),
             partition_epoch: 0,
             directories: self.replicas.iter().map(|id| default_directory(context.image, *id).0).collect(),
             ..Default::default()

@@ -3,7 +3,8 @@
 use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-use dohle_protocol::records::metadata::ProducerIdsRecord;
+use dohle_protocol::records::metadata::{MetadataRecord, ProducerIdsRecord};
+use dohle_seams::RandomnessExt;
 
 use crate::decision::{Context, Decision};
 use crate::registration::check_epoch;
@@ -37,4 +38,13 @@ pub(crate) fn allocate_producer_ids(
             ..Default::default()
         },
     }
+}
+
+/// Moves the next id to a random high range, away from the ids that clients may bring along from another cluster. Each
+/// jump takes a small share of what is left, and the first stays below 2^53, which JavaScript can count to.
+pub(crate) fn jump_record(context: &Context<'_>) -> Option<MetadataRecord> {
+    let next = context.image.next_producer_id();
+    let least = Some((i64::MAX - next) >> 12).filter(|least| *least > 0)?;
+    let next_producer_id = next + least + context.randomness.below(least.cast_unsigned()).cast_signed();
+    Some(ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into())
 }

@@ -65,7 +65,7 @@ fn duplicate(entity: &QuotaEntity) -> ApiError {
     invalid(format!("Ignoring duplicate entity ClientQuotaEntity(entries={{{parts}}})"))
 }
 
-fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Result<(), ApiError> {
+pub(crate) fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Result<(), ApiError> {
     if entity.is_empty() {
         return Err(invalid("Invalid empty client quota entity"));
     }
@@ -90,7 +90,11 @@ fn check_entity(entity: &QuotaEntity, requester: &Requester) -> Result<(), ApiEr
 }
 
 /// The records for the limits of a valid entity that differ from the present ones.
-fn changes(context: &Context<'_>, entity: &QuotaEntity, asked: &[OpData]) -> Result<Vec<MetadataRecord>, ApiError> {
+pub(crate) fn changes(
+    context: &Context<'_>,
+    entity: &QuotaEntity,
+    asked: &[OpData],
+) -> Result<Vec<MetadataRecord>, ApiError> {
     let mut records = Vec::new();
     for OpData { key, value, remove } in asked {
         let limit = (!remove).then(|| check_limit(entity, key, *value)).transpose()?;

@@ -12,6 +12,8 @@ use dohle_protocol::records::metadata::{
     UnregisterControllerRecord,
 };
 
+use crate::mirrors;
+
 /// The beginning of 2026, from which the time counts.
 const TIME_ORIGIN_MS: i64 = 1_767_225_600_000;
 /// A clock that is wrong must not use up the epochs, which have 31 bits and count seconds.
@@ -58,6 +60,7 @@ pub fn rebuilt_image(stale: &Image, quorum_epoch: i32, id: Uuid, now_ms: i64) ->
             _ => {}
         }
     }
+    records.extend(mirrors::pause_all(stale, now_ms));
     // Lost controllers would keep feature levels from rising. The others register again.
     records.extend(stale.controllers().map(|it| UnregisterControllerRecord { controller_id: it.id }.into()));
     // Only a registration raises the next broker epoch.

@@ -218,6 +218,9 @@ fn plan_rebuild(
     )?;
     writeln!(out, "  No replica counts as in sync. Each partition waits for its replicas, and elects the best log.")?;
     writeln!(out, "  Controllers of the former quorum are refused until `dohle recover join` has been run for them.")?;
+    for mirror in stale.image.mirrors().all().filter(|mirror| mirror.state.follows_source()) {
+        writeln!(out, "  {}", paused_mirror(&mirror.name))?;
+    }
     writeln!(out, "{LOSSES}")?;
     let earlier = stale.image.brokers().filter(|broker| !broker.features.contains_key(REPORTS_LOGS.0));
     let earlier: Vec<i32> = earlier.map(|broker| broker.id.0).collect();
@@ -229,6 +232,11 @@ fn plan_rebuild(
     }
     let target = (node, config, directory.meta().directory_id);
     Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), LiveClock.now_ms())?)
+}
+
+/// What a rebuild or a restore does to a mirror that is not stopped.
+pub(crate) fn paused_mirror(name: &str) -> String {
+    format!("The mirror {name} is paused. Resume it, or stop it with --force if it was stopped after this metadata.")
 }
 
 /// A controller of the configuration that accepts a connection. This node is locked, and so is not among them.

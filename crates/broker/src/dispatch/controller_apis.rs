@@ -9,16 +9,16 @@ use dohle_network::{CLIENT_SOFTWARE_NAME, Connection, ExpectedNode, Outcome};
 use dohle_protocol::header::{RequestHeader, Sender};
 use dohle_protocol::messages::{
     AddRaftVoterRequest, AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
-    AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
-    ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
-    ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest, CreateDelegationTokenRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeQuorumOutageRequest,
-    DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, FollowMetadataRequest,
-    IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    AlterMirrorRequest, AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest,
+    ApiVersionsRequest, ApiVersionsResponse, AssignReplicasToDirsRequest, BrokerHeartbeatRequest,
+    BrokerRegistrationRequest, ConsensusRequest, ControllerRegistrationRequest, CreateAclsRequest,
+    CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest,
+    DescribeQuorumOutageRequest, DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest,
+    FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
     RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, SaslAuthenticateRequest,
     SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
-    UpdateRaftVoterRequest,
+    UpdateMirrorRequest, UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -84,6 +84,8 @@ served! {
         ReportLoadRequest,
         ReportLogsRequest,
         RestoreTopicRequest,
+        AlterMirrorRequest,
+        UpdateMirrorRequest,
     }
     answered {
         ApiVersionsRequest => describe_apis,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::{ConfigSource, ServerConfig};
+use dohle_controller::MirrorConfigs;
 use dohle_model::TopicName;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::CreateTopicsRequest;
@@ -40,6 +41,7 @@ pub(crate) struct TopicCreation {
     in_flight: InFlightTopics,
     failures: LoggedFailures,
     backoffs: Backoffs,
+    mirror_configs: Mutex<MirrorConfigs>,
 }
 
 /// The topics that are not requested again for a while, each with the end of that time and the controller's reason.
@@ -134,6 +136,7 @@ impl TopicCreation {
             in_flight: InFlightTopics::default(),
             failures: LoggedFailures::default(),
             backoffs: Backoffs::default(),
+            mirror_configs: Mutex::default(),
         }
     }
 
@@ -156,7 +159,26 @@ impl TopicCreation {
                 ..CreatableTopic::default()
             }),
         };
-        self.create(names.iter().filter_map(topic).collect(), client, None);
+        self.create(self.unmirrored(names).into_iter().filter_map(topic).collect(), client, None);
+    }
+
+    /// Leaves out the names that a mirror includes. A reader may ask for a topic before the mirror has created it, and
+    /// an unrelated topic of that name would keep it from ever being copied.
+    fn unmirrored<'a>(&self, names: &'a [TopicName]) -> Vec<&'a TopicName> {
+        let mut names: Vec<&TopicName> = names.iter().collect();
+        if names.iter().all(|name| name.is_internal()) {
+            return names;
+        }
+        let (image, mut configs) = (self.controller.image(), self.mirror_configs.lock());
+        for mirror in image.mirrors().all().filter(|mirror| mirror.state.follows_source()) {
+            let Some(config) = configs.get(&image, &mirror.name) else { continue };
+            for topic in names.extract_if(.., |name| !name.is_internal() && config.includes_topic(name)) {
+                if self.failures.is_excess_due(Instant::now()) {
+                    tracing::warn!(%topic, mirror = mirror.name, "a topic that a mirror includes is not created on first use");
+                }
+            }
+        }
+        names
     }
 
     /// Starts creating the internal topics of a streams group on behalf of one of its members. A topic that cannot be

@@ -92,6 +92,7 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
                 | ApiKey::AllocateProducerIds
                 | ApiKey::DescribeQuorum
                 | ApiKey::ReportLogs
+                | ApiKey::UpdateMirror
         )
 }
 

@@ -14,6 +14,7 @@ mod delete_topics;
 mod elect_leaders;
 mod eligible_leaders;
 mod heartbeat;
+mod mirrors;
 mod partition_budget;
 mod partition_reassignments;
 mod placement;

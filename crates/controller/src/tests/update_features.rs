@@ -261,3 +261,14 @@ fn dohle_version_waits_for_all_nodes_and_then_stays() {
     assert!(response.error_message.unwrap().ends_with("Can't downgrade the version of this feature."));
     assert_eq!(records, []);
 }
+
+#[test]
+fn dohle_version_2_follows_either_level_and_then_stays() {
+    for level in [0, 1] {
+        let mut cluster = Cluster::with_features(&[(METADATA_VERSION, 30), (DOHLE_VERSION, level)], 1, |_| {});
+        cluster.join(1);
+        assert_eq!(ask(&mut cluster, vec![update(DOHLE_VERSION, 2, UPGRADE)], false).0.error_message, None);
+        assert_ne!(ask(&mut cluster, vec![update(DOHLE_VERSION, 1, UNSAFE)], false).0.error_code, 0);
+        assert_eq!(cluster.committed.feature_level(DOHLE_VERSION), Some(2));
+    }
+}

@@ -9,13 +9,13 @@ use std::time::Duration;
 use dohle_controller::{Controller, Requester, awaits_logs};
 use dohle_protocol::Request;
 use dohle_protocol::messages::{
-    AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest,
+    AdmitStopRequest, AllocateProducerIdsRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest,
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, AlterUserScramCredentialsRequest,
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
     CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
     DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
     RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest,
+    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -116,6 +116,7 @@ decided_within_quota! {
 
 decided_by_method! {
     AlterPartitionReassignmentsRequest => alter_partition_reassignments, |request| request.timeout_ms;
+    AlterMirrorRequest => alter_mirror;
     CreateAclsRequest => create_acls;
     DeleteAclsRequest => delete_acls;
     AlterUserScramCredentialsRequest => alter_credentials;
@@ -209,6 +210,12 @@ impl ControllerRequest for ReportLogsRequest {
 impl ControllerRequest for RestoreTopicRequest {
     fn decide(&self, controller: &mut Controller, requester: &Requester, now: Duration) -> Self::Response {
         controller.restore_topic(self, requester, now)
+    }
+}
+
+impl ControllerRequest for UpdateMirrorRequest {
+    fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
+        controller.update_mirror(self, now)
     }
 }
 

@@ -12,12 +12,14 @@ use dohle_model::Uuid;
 use dohle_protocol::messages::broker_registration_request::Feature;
 use dohle_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use dohle_protocol::messages::{BrokerRegistrationRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use dohle_protocol::mirrors::MirrorState;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::records::metadata::client_quota_record::EntityData;
+use dohle_protocol::records::metadata::mirror_record::{MirrorEntry, ReadOnlyEntry, TopicEntry};
 use dohle_protocol::records::metadata::{
     AbortTransactionRecord, AccessControlEntryRecord, BeginTransactionRecord, ClientQuotaRecord, ConfigRecord,
-    DelegationTokenRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord, PartitionRecord,
-    ProducerIdsRecord, RegisterBrokerRecord, TopicRecord, UserScramCredentialRecord,
+    DelegationTokenRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord, MirrorRecord, NoOpRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, TopicRecord, UserScramCredentialRecord,
 };
 use dohle_protocol::{ErrorCode, Writer};
 use dohle_seams::simulated::SimulatedDisk;
@@ -667,4 +669,24 @@ fn records_have_the_versions_of_their_metadata_version() {
     };
     let found = [7, 8, 16, 17, 22, 23, 29, 30].map(versions);
     assert_eq!(found, [(1, 0), (2, 0), (2, 0), (3, 1), (3, 1), (3, 2), (3, 2), (4, 2)]);
+}
+
+#[test]
+fn release_refuses_mirrors_and_read_only_topics_and_leaves_out_stopped_entries() {
+    let release_with = |record: MirrorRecord| {
+        let (disk, mut log) = (SimulatedDisk::new(1), usual_log());
+        log.push([feature(features::DOHLE_VERSION, 2), record.into()]);
+        write_folder(&disk, &log);
+        adopt(&disk).unwrap();
+        release(&disk).and_then(|()| kafkas_image(&disk))
+    };
+    let (topic_id, state) = (Uuid([1; 16]), MirrorState::Stopped.code());
+    let mirrors = vec![MirrorEntry { name: "m".to_owned(), state, ..Default::default() }];
+    assert!(release_with(MirrorRecord { mirrors, ..Default::default() }).unwrap_err().contains("the mirror m"));
+    let read_only_topics = vec![ReadOnlyEntry { topic_id, is_read_only: true }];
+    let refusal = release_with(MirrorRecord { read_only_topics, ..Default::default() }).unwrap_err();
+    assert!(refusal.contains("orders is read-only"), "{refusal}");
+    let topics = vec![TopicEntry { topic_id, state, ..Default::default() }];
+    let image = release_with(MirrorRecord { topics, ..Default::default() }).unwrap();
+    assert_eq!((image.topic_count(), image.mirrors().topics().count()), (2, 0));
 }

@@ -10,6 +10,7 @@ use dohle_model::PartitionIndex;
 
 use super::image::replication_factor;
 use super::{OFFSETS_TOPIC, Plan};
+use crate::recover::paused_mirror;
 use crate::size;
 
 const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
@@ -109,7 +110,9 @@ fn losses(plan: &Plan, config: &ServerConfig) -> Vec<String> {
 fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
     let (image, mut lines) = (&plan.image, Vec::new());
     for ((id, index), survey) in &plan.partitions {
-        if let Some((topic, start)) = plan.tiered_topic(*id).zip(survey.open_transaction) {
+        if let Some((topic, start)) = plan.tiered_topic(*id).zip(survey.open_transaction)
+            && !image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.state.follows_source())
+        {
             lines.push(format!("{}-{index}: open transactions are aborted; the first begins at {start}.", topic.name));
         }
     }
@@ -127,6 +130,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
     lines.extend(topics(plan, "The default retention of the new brokers applies to", |topic| {
         plan.tiered_topic(topic.id).is_some() && image.topic_override(&topic.name, "retention.ms").is_none()
     }));
+    lines.extend(image.mirrors().all().filter(|it| it.state.follows_source()).map(|it| paused_mirror(&it.name)));
     lines.extend(unenforced_acls(image, config).map(str::to_owned));
     lines
 }

@@ -30,8 +30,8 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
             MetadataRecord::FeatureLevel(it) => drop(features.insert(it.name, it.feature_level)),
             MetadataRecord::AccessControlEntry(it) => drop(acls.insert(it.id, it)),
             MetadataRecord::RemoveAccessControlEntry(it) => drop(acls.remove(&it.id)),
-            // Kafka's shell has no folder for it.
-            MetadataRecord::DohleState(_) => {}
+            // Kafka's shell has no folder for these. A snapshot's partitions have their raised epochs already.
+            MetadataRecord::DohleState(_) | MetadataRecord::Mirror(_) => {}
             other => replay.apply(&other).map_err(|error| unfit(path, &error))?,
         }
     }

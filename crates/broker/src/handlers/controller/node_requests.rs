@@ -7,7 +7,7 @@ use dohle_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
     ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
     FollowMetadataRequest, FollowMetadataResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest,
-    ReportLogsResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
+    ReportLogsResponse, UpdateMirrorRequest, UpdateMirrorResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_security::Operation;
 
@@ -41,6 +41,7 @@ between_nodes! {
     FollowMetadataRequest -> FollowMetadataResponse;
     ReportLoadRequest -> ReportLoadResponse;
     ReportLogsRequest -> ReportLogsResponse;
+    UpdateMirrorRequest -> UpdateMirrorResponse;
     UpdateRaftVoterRequest -> UpdateRaftVoterResponse;
 }
 
@@ -74,6 +75,15 @@ impl Forwarded for ReportLoadRequest {
 impl Forwarded for ReportLogsRequest {
     fn error_response(&self) -> ErrorResponse<ReportLogsResponse> {
         Box::new(|error| ReportLogsResponse { error_code: error_fields(error).0 })
+    }
+}
+
+impl Forwarded for UpdateMirrorRequest {
+    fn error_response(&self) -> ErrorResponse<UpdateMirrorResponse> {
+        Box::new(|error| {
+            let (error_code, error_message) = error_fields(error);
+            UpdateMirrorResponse { error_code, error_message, ..Default::default() }
+        })
     }
 }
 

@@ -168,6 +168,12 @@ pub enum ReleaseError {
          remote.storage.enable=false,remote.log.delete.on.disable=true for each such topic, which deletes them"
     )]
     TieredTopic(String),
+    /// This mirror, and perhaps others, would end without the reset of its producers.
+    #[error("Apache Kafka cannot continue the mirror {0}. End it with `dohle mirror stop` and `dohle mirror delete`")]
+    Mirror(String),
+    /// This topic, and perhaps others, would admit producers again.
+    #[error("the topic {0} is read-only, and Apache Kafka would admit producers. Run `dohle mirror writable` first")]
+    ReadOnlyTopic(String),
     /// These brokers would serve Apache Kafka's tiered topics from a bucket with another layout.
     #[error(
         "the brokers {0:?} have remote storage, which does not work under Apache Kafka's controllers. Restart them \

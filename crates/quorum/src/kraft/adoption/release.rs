@@ -276,6 +276,12 @@ fn find(
     if let Some(topic) = image.topics().find(|topic| is_tiered(image, &topic.name)) {
         return Err(ReleaseError::TieredTopic(topic.name.to_string()));
     }
+    if let Some(mirror) = image.mirrors().all().next() {
+        return Err(ReleaseError::Mirror(mirror.name.clone()));
+    }
+    if let Some(topic) = image.topics().find(|topic| image.mirrors().is_read_only(topic.id)) {
+        return Err(ReleaseError::ReadOnlyTopic(topic.name.to_string()));
+    }
     // Apache Kafka takes broker epochs from offsets, and they must grow.
     let end_offset = (last.index + 1).max(u64::try_from(image.next_broker_epoch()).unwrap_or(0));
     let is_at_least_4_4 = target.is_at_least_4_4.unwrap_or_else(|| {
@@ -378,6 +384,8 @@ pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
         MetadataRecord::Config(it) => !removed.contains(&((it.resource_type, it.resource_name.clone()), &it.name)),
         // Only a single node is released with this record. It moves no replicas, and the rest ends with its process.
         MetadataRecord::DohleState(_) => false,
+        // Only the entries of stopped topics are left.
+        MetadataRecord::Mirror(_) => false,
         // Keeps the next broker epoch in a snapshot of this broker. Apache Kafka takes it from the offset.
         MetadataRecord::RegisterBroker(record) => image.broker(BrokerId(record.broker_id)).is_some(),
         MetadataRecord::UnregisterBroker(_) => false,

@@ -1,0 +1,89 @@
+//! Stores the ACLs, quotas and settings of groups that a mirror copies, with the checks of Kafka's requests.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use dohle_metadata::{ConfigResource, MirrorCopy};
+use dohle_model::Uuid;
+use dohle_protocol::messages::CreateAclsRequest;
+use dohle_protocol::messages::alter_client_quotas_request::OpData;
+use dohle_protocol::messages::create_acls_request::AclCreation;
+use dohle_protocol::mirrors::MirrorState;
+use dohle_protocol::records::metadata::mirror_record::CopyEntry;
+use dohle_protocol::records::metadata::{MirrorRecord, RemoveAccessControlEntryRecord};
+use dohle_security::Acl;
+
+use super::{Change, Mirror, invalid};
+use crate::access_changes::create_acls;
+use crate::config_changes::checked_records;
+use crate::decision::{Context, Decision, Requester};
+use crate::partition_budget::Headroom;
+use crate::quota_changes;
+
+/// The ids of all ACLs, which a request collects for its first removal. It must name each ACL only once.
+pub(super) type AclIds = OnceCell<BTreeMap<Acl, Uuid>>;
+
+/// Sets a copy, or removes it if it has no value.
+pub(super) fn change(
+    context: &Context<'_>,
+    headroom: &mut Headroom<'_>,
+    mirror: &Mirror,
+    copy: &MirrorCopy,
+    value: Option<&str>,
+    acl_ids: &AclIds,
+) -> Change {
+    let (image, name, key) = (context.image, &mirror.stored.name, copy.key());
+    if mirror.stored.state != MirrorState::Mirroring {
+        return Err(invalid(format!("The mirror is {}.", mirror.stored.state.name())));
+    }
+    let (is_copied, present) = (image.mirrors().has_copied(name, &key), copy.value_in(image));
+    if !is_copied && present.as_deref() == value {
+        return Ok(Vec::new());
+    }
+    if !is_copied && present.is_some() {
+        return Err(invalid("It has been set in this cluster."));
+    }
+    let mut records = match copy {
+        MirrorCopy::Acl(acl) if value.is_some() => add_acl(context, acl)?,
+        MirrorCopy::Acl(acl) => {
+            let ids = acl_ids.get_or_init(|| image.acls().iter().map(|(id, acl)| (acl.clone(), id)).collect());
+            tracing::info!(mirror = name, acl = copy.to_string(), "removing a copied ACL");
+            Vec::from_iter(ids.get(acl).map(|id| RemoveAccessControlEntryRecord { id: *id }.into()))
+        }
+        MirrorCopy::Quota(entity, limit) => {
+            quota_changes::check_entity(entity, &Requester::Node)?;
+            let number = value.and_then(|value| value.parse().ok()).unwrap_or(f64::NAN);
+            let operation = OpData { key: limit.clone(), value: number, remove: value.is_none() };
+            quota_changes::changes(context, entity, &[operation])?
+        }
+        MirrorCopy::GroupConfig(group, setting) => {
+            let values = vec![(setting.clone(), value.map(str::to_owned))];
+            checked_records(context, &ConfigResource::Group(group.clone()), values)?
+        }
+    };
+    if is_copied != value.is_some() {
+        let copies = vec![CopyEntry { mirror_name: name.clone(), key, is_removed: is_copied }];
+        records.push(MirrorRecord { copies, ..Default::default() }.into());
+    }
+    if !is_copied && headroom.check(&records).is_err() {
+        return Err(invalid("The memory.limit.bytes of a node leaves no room for more metadata."));
+    }
+    Ok(records)
+}
+
+fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
+    let creation = AclCreation {
+        resource_type: acl.resource.code(),
+        resource_name: acl.name.clone(),
+        resource_pattern_type: acl.pattern.code(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.code(),
+        permission_type: acl.permission.code(),
+    };
+    let Decision { records, response } = create_acls(context, &CreateAclsRequest { creations: vec![creation] });
+    match response.results.into_iter().find(|result| result.error_code != 0) {
+        Some(refused) => Err(invalid(refused.error_message.unwrap_or_default())),
+        None => Ok(records),
+    }
+}

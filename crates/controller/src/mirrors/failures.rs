@@ -1,0 +1,113 @@
+//! Failed partitions, and their recovery.
+
+use std::collections::BTreeSet;
+
+use dohle_metadata::mirrors::MirrorFailure;
+use dohle_metadata::{Image, TopicImage};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::update_mirror_request::FailedPartition;
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
+use dohle_protocol::records::metadata::mirror_record::FailureEntry;
+use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
+
+use super::{Change, Mirror, invalid};
+use crate::decision::ApiError;
+
+/// Every node keeps the message of each failed partition in its memory.
+const MESSAGE_BYTES_MAX: usize = 512;
+
+fn failure_record(entry: FailureEntry) -> MetadataRecord {
+    MirrorRecord { failures: vec![entry], ..Default::default() }.into()
+}
+
+/// The failed partitions of a topic.
+pub(super) fn failed(image: &Image, id: TopicId) -> impl Iterator<Item = (PartitionIndex, &MirrorFailure)> {
+    image.mirrors().last_failures(id).filter(|(_, failure)| failure.recovery_epoch.is_none())
+}
+
+/// Stores the report of a leader, together with the recovery if that is permitted in advance.
+pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &FailedPartition) -> Change {
+    let (id, index) = (TopicId(report.topic_id), PartitionIndex(report.partition_index));
+    let mirrored = image.mirrors().topic(id);
+    let mirrored = mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
+    let led = image.topic_by_id(id).filter(|topic| {
+        topic.partition(index).is_some_and(|it| it.leader == Some(sender) && it.leader_epoch.0 == report.leader_epoch)
+    });
+    let (Some(mirrored), Some(topic)) = (mirrored, led) else {
+        return Err(invalid(format!("Broker {sender} does not copy partition {index} in this leader epoch.")));
+    };
+    let cause = MirrorFailureCause::from_code(report.cause).filter(|it| *it != MirrorFailureCause::TopicDeleted);
+    let cause = cause.ok_or_else(|| invalid(format!("The cause {} cannot be stored.", report.cause)))?;
+    let failure = MirrorFailure {
+        cause,
+        recovery_offset: Offset(report.recovery_offset),
+        recovery_epoch: None,
+        message: report.message[..report.message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned(),
+    };
+    if image.mirrors().failure(id, index) == Some(&failure) {
+        return Ok(Vec::new());
+    }
+    tracing::error!(
+        mirror = mirror.stored.name, topic = %topic.name, partition = index.0, cause = cause.name(),
+        reason = failure.message, "a mirror partition has failed"
+    );
+    let may_truncate =
+        mirror.config.unclean_leader_election_enable || (mirrored.may_truncate && !mirrored.has_caught_up);
+    if cause == MirrorFailureCause::Diverged && mirrored.state == MirrorState::Mirroring && may_truncate {
+        tracing::warn!(topic = %topic.name, partition = index.0, offset = report.recovery_offset, "truncating as permitted");
+        return recover_partition(topic, index, &failure);
+    }
+    Ok(vec![failure_record(failure.to_entry(id, index))])
+}
+
+/// Lets the failed partitions with certain causes compare their logs with the source's again.
+pub(super) fn retry(image: &Image, id: TopicId, is_meant: impl Fn(MirrorFailureCause) -> bool) -> Vec<MetadataRecord> {
+    let removal =
+        |index: PartitionIndex| FailureEntry { topic_id: id.0, partition_index: index.0, ..Default::default() };
+    failed(image, id).filter(|(_, it)| is_meant(it.cause)).map(|(index, _)| failure_record(removal(index))).collect()
+}
+
+/// Recovers the named partitions, or else all failed ones of the topic. It recovers none if one of them cannot.
+pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>) -> Change {
+    let indexes: BTreeSet<PartitionIndex> = match named {
+        Some(named) => named.iter().copied().map(PartitionIndex).collect(),
+        None => image.mirrors().last_failures(topic.id).map(|(index, _)| index).collect(),
+    };
+    if indexes.is_empty() {
+        return Err(invalid(format!("The topic {} has no failed partition.", topic.name)));
+    }
+    let mut records = Vec::new();
+    for index in indexes {
+        match image.mirrors().last_failure(topic.id, index) {
+            None => return Err(invalid(format!("{}-{index} is not a failed partition.", topic.name))),
+            Some(failure) if failure.recovery_epoch.is_some() => {}
+            Some(failure) => records.extend(recover_partition(topic, index, failure)?),
+        }
+    }
+    Ok(records)
+}
+
+/// The high watermark may go back, so no other replica counts as complete until it has followed the new epoch.
+fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &MirrorFailure) -> Change {
+    let (name, cause) = (&topic.name, failure.cause);
+    if !cause.is_recoverable() {
+        return Err(invalid(format!("{name}-{index} cannot recover. {}", cause.remedy())));
+    }
+    let Some((partition, leader)) = topic.partition(index).and_then(|it| Some((it, it.leader?))) else {
+        return Err(ApiError::new(ErrorCode::LeaderNotAvailable, format!("{name}-{index} needs a leader to recover.")));
+    };
+    let cleared = |brokers: &[BrokerId]| (!brokers.is_empty()).then(Vec::new);
+    let change = PartitionChangeRecord {
+        partition_id: index.0,
+        topic_id: topic.id.0,
+        leader: leader.0,
+        isr: Some(vec![leader.0]),
+        eligible_leader_replicas: cleared(&partition.eligible_leader_replicas),
+        last_known_elr: cleared(&partition.last_known_elr),
+        ..Default::default()
+    };
+    let recovery_epoch = Some(LeaderEpoch(partition.leader_epoch.0.wrapping_add(1)));
+    let recovery = MirrorFailure { recovery_epoch, ..failure.clone() };
+    Ok(vec![change.into(), failure_record(recovery.to_entry(topic.id, index))])
+}

@@ -1,0 +1,190 @@
+//! Makes topics follow a source, and keeps their partitions, epochs and settings in step with it.
+
+use dohle_metadata::mirrors::{EPOCH_DISTANCE, MirrorTopic};
+use dohle_metadata::{ConfigResource, Image, TopicImage};
+use dohle_model::{LeaderEpoch, TopicId, Uuid};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::alter_mirror_request::AlteredTopic;
+use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use dohle_protocol::messages::create_topics_request::CreatableTopic;
+use dohle_protocol::messages::update_mirror_request::{CopiedConfig, CopiedTopic};
+use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use dohle_protocol::records::metadata::MetadataRecord;
+
+use super::states::{raising_record, set_read_only, topic_record};
+use super::{Change, Mirror, invalid};
+use crate::config_changes::checked_records;
+use crate::create_partitions::new_partitions;
+use crate::create_topics::NewTopic;
+use crate::decision::{ApiError, Context, RECORDS_MAX};
+use crate::partition_budget::Headroom;
+use crate::replica_placement::candidates;
+
+/// A rebuild of the quorum jumps above the epochs of all topics, so a source must not be able to use them up.
+const BASE_EPOCH_MAX: i32 = i32::MAX - 10_000_000;
+
+/// The settings that decide which records a topic keeps.
+pub const RETENTION_SETTINGS: [&str; 4] = ["cleanup.policy", "delete.retention.ms", "retention.bytes", "retention.ms"];
+
+/// How much it matters that a setting of a topic does not follow the source. An error prevents a planned cut-over.
+#[must_use]
+pub fn severity_of_uncopied(setting: &str) -> MirrorSeverity {
+    if RETENTION_SETTINGS.contains(&setting) { MirrorSeverity::Error } else { MirrorSeverity::Warning }
+}
+
+fn base_epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
+    let base = source_epoch.max(0).checked_add(EPOCH_DISTANCE).filter(|base| *base <= BASE_EPOCH_MAX);
+    base.map(LeaderEpoch).ok_or_else(|| invalid(format!("The source's leader epoch {source_epoch} is too high.")))
+}
+
+/// The entry of a topic that begins to follow the source now.
+fn new_entry(mirror: &Mirror, name: &str, source: (Uuid, i32), now_ms: i64) -> Result<MirrorTopic, ApiError> {
+    if !mirror.config.includes_topic(name) {
+        return Err(invalid("The mirror does not include this topic."));
+    }
+    let (source_topic_id, source_epoch) = source;
+    Ok(MirrorTopic {
+        mirror_name: mirror.stored.name.clone(),
+        state: MirrorState::Mirroring,
+        changed_at_ms: now_ms,
+        source_cluster_id: mirror.stored.source_cluster_id.clone(),
+        source_topic_id: TopicId(source_topic_id),
+        base_epoch: base_epoch_above(source_epoch)?,
+        complete_at_ms: now_ms,
+        has_caught_up: false,
+        may_truncate: false,
+        has_own_retention: mirror.config.has_own_retention(),
+        mirrored_end_sum: -1,
+    })
+}
+
+/// Creates a topic without its settings, or checks that the existing one is the copy and keeps its epochs ahead.
+pub(super) fn follow(
+    context: &Context<'_>,
+    headroom: &mut Headroom<'_>,
+    mirror: &Mirror,
+    copied: &CopiedTopic,
+    now_ms: i64,
+) -> Change {
+    let Some(topic) = context.image.topic(&copied.name) else {
+        return create(context, headroom, mirror, copied, now_ms);
+    };
+    let mirrored = context.image.mirrors().topic(topic.id).filter(|mirrored| {
+        mirrored.mirror_name == mirror.stored.name
+            && mirrored.source_topic_id.0 == copied.source_topic_id
+            && (copied.topic_id.is_zero() || copied.topic_id == topic.id.0)
+    });
+    let mirrored = mirrored.ok_or_else(|| invalid("This cluster has another topic of that name."))?;
+    if mirrored.state != MirrorState::Mirroring {
+        return Err(invalid(format!("The topic is {}.", mirrored.state.name())));
+    }
+    if copied.source_leader_epoch < mirrored.base_epoch.0 - EPOCH_DISTANCE / 2 {
+        return Ok(Vec::new());
+    }
+    check_elected(context.image, topic)?;
+    let base_epoch = base_epoch_above(copied.source_leader_epoch)?;
+    Ok(vec![raising_record(topic.id, &MirrorTopic { base_epoch, ..mirrored.clone() })])
+}
+
+/// A partition is known by its epoch to await the first election after a rebuild.
+fn check_elected(image: &Image, topic: &TopicImage) -> Result<(), ApiError> {
+    match topic.partitions().find(|(_, partition)| image.awaits_first_election(partition)) {
+        Some((index, _)) => Err(invalid(format!("Partition {index} has had no leader since the quorum was rebuilt."))),
+        None => Ok(()),
+    }
+}
+
+fn create(
+    context: &Context<'_>,
+    headroom: &mut Headroom<'_>,
+    mirror: &Mirror,
+    copied: &CopiedTopic,
+    now_ms: i64,
+) -> Change {
+    if !copied.topic_id.is_zero() {
+        return Err(invalid("The topic has just been deleted here."));
+    }
+    if mirror.stored.state != MirrorState::Mirroring {
+        return Err(invalid(format!("The mirror is {}.", mirror.stored.state.name())));
+    }
+    if !usize::try_from(copied.partition_count).is_ok_and(|count| count <= RECORDS_MAX) {
+        return Err(invalid(format!("A new topic can have up to {RECORDS_MAX} partitions.")));
+    }
+    let entry = new_entry(mirror, &copied.name, (copied.source_topic_id, copied.source_leader_epoch), now_ms)?;
+    // Brokers that are down count, too.
+    let brokers = i16::try_from(candidates(context.image).len()).unwrap_or(i16::MAX);
+    let creatable = CreatableTopic {
+        name: copied.name.clone(),
+        num_partitions: copied.partition_count,
+        replication_factor: mirror.config.replication_factor.unwrap_or(copied.replication_factor.min(brokers).max(1)),
+        ..Default::default()
+    };
+    let NewTopic { id, mut records, .. } = NewTopic::decide(context, &creatable)?;
+    for record in &mut records {
+        if let MetadataRecord::Partition(partition) = record {
+            partition.leader_epoch = entry.base_epoch.0;
+        }
+    }
+    records.push(topic_record(TopicId(id), &entry));
+    headroom.check(&records)?;
+    tracing::info!(mirror = mirror.stored.name, topic = copied.name, topic_id = %id, "creating a mirror topic");
+    Ok(records)
+}
+
+/// Adds the partitions that a topic lacks, once [`follow`] has accepted it.
+pub(super) fn grow(context: &Context<'_>, headroom: &mut Headroom<'_>, copied: &CopiedTopic) -> Change {
+    let count = usize::try_from(copied.partition_count).unwrap_or(0);
+    if context.image.topic(&copied.name).is_some_and(|topic| topic.partition_count() >= count) {
+        return Ok(Vec::new());
+    }
+    let asked = CreatePartitionsTopic { name: copied.name.clone(), count: copied.partition_count, assignments: None };
+    let records = new_partitions(context, &asked, RECORDS_MAX)?;
+    headroom.check(&records)?;
+    Ok(records)
+}
+
+/// Changes all of these settings or none, once [`follow`] has accepted the topic.
+pub(super) fn configure(context: &Context<'_>, mirror: &Mirror, topic: &str, configs: &[CopiedConfig]) -> Change {
+    if !configs.iter().all(|config| mirror.config.copies_topic_config(&config.name)) {
+        return Err(invalid("The mirror excludes this setting."));
+    }
+    let values = configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+    checked_records(context, &ConfigResource::Topic(topic.into()), values)
+}
+
+/// Makes a topic follow the cluster that has once mirrored it.
+pub(super) fn reverse(
+    image: &Image,
+    mirror: &Mirror,
+    topic: &TopicImage,
+    asked: &AlteredTopic,
+    may_truncate: bool,
+    now_ms: i64,
+) -> Change {
+    const REMEDY: &str = "Delete the topic here to copy it anew.";
+    if asked.topic_id != topic.id.0 {
+        let message = format!("The other cluster has mirrored another topic of this name. {REMEDY}");
+        return Err(ApiError::new(ErrorCode::InconsistentTopicId, message));
+    }
+    let is_done = |it: &MirrorTopic| {
+        it.state.follows_source()
+            && it.mirror_name == mirror.stored.name
+            && it.source_topic_id.0 == asked.source_topic_id
+    };
+    if image.mirrors().topic(topic.id).is_some_and(is_done) {
+        return Ok(Vec::new());
+    }
+    let mut records = set_read_only(image, topic, false)?;
+    if let Some((index, _)) = topic.partitions().find(|(_, it)| it.leader_epoch.0 >= asked.source_base_epoch) {
+        return Err(invalid(format!(
+            "Partition {index} has reached the leader epochs of the other cluster, so their records cannot be told \
+             apart. {REMEDY}"
+        )));
+    }
+    check_elected(image, topic)?;
+    let source = (asked.source_topic_id, asked.source_leader_epoch.max(asked.source_base_epoch));
+    let entry = new_entry(mirror, &topic.name, source, now_ms)?;
+    let complete_at_ms = asked.stopped_at_ms.min(now_ms);
+    records.push(raising_record(topic.id, &MirrorTopic { complete_at_ms, may_truncate, ..entry }));
+    Ok(records)
+}
