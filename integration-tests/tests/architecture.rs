@@ -37,7 +37,21 @@ const ALLOWED: [(&str, &[&str]); 43] = [
     ("bucket", &["config", "http", "network", "seams", "security"]),
     ("tiering", &["model", "protocol", "config", "metadata", "log", "replication", "bucket", "seams"]),
     // The binary passes in the encryption and the logins of `client`.
-    ("mirroring", &["model", "protocol", "config", "metadata", "log", "replication", "network", "security", "seams"]),
+    (
+        "mirroring",
+        &[
+            "model",
+            "protocol",
+            "config",
+            "metadata",
+            "controller",
+            "log",
+            "replication",
+            "network",
+            "security",
+            "seams",
+        ],
+    ),
     ("oauth", &["http", "network", "seams", "security", "tls"]),
     ("kerberos", &["java-regex", "seams", "security"]),
     // Tries what it has written with the code of nodes and clients.

@@ -1,0 +1,296 @@
+//! Decides which ACLs a mirror adds and removes.
+//!
+//! The source must not decide who may use the other topics of this cluster. So an ACL for a prefix or for `*` is copied
+//! unchanged only if all those names belong to the mirror. Otherwise each mirror topic among them gets one of its own.
+//! A topic that no longer follows the source keeps the ACLs that it had.
+
+use std::collections::BTreeSet;
+
+use dohle_metadata::{MirrorCopy, features};
+use dohle_protocol::messages::describe_acls_response::DescribeAclsResource;
+use dohle_protocol::messages::update_mirror_request::ChangedCopy;
+use dohle_protocol::mirrors::MirrorSeverity::{Error, Note, Warning};
+use dohle_security::{Acl, Cidr, Operation, PatternType, Permission, ResourceType, is_network};
+
+use super::Round;
+use super::acl_sets::{ANY, Names, Volume, WantedAcls};
+use super::copies::MUTUAL;
+
+const EVERYONE: &str = "User:*";
+/// Patterns that include a prefix with this ending are taken to include it with any.
+const ARBITRARY_ENDING: &str = "Zq-7.x_0";
+
+/// The changes, in the order in which they are made.
+#[derive(Default)]
+pub(super) struct AclChanges {
+    pub(super) added_denials: Vec<ChangedCopy>,
+    pub(super) added_grants: Vec<ChangedCopy>,
+    pub(super) removed_grants: Vec<ChangedCopy>,
+    pub(super) removed_denials: Vec<ChangedCopy>,
+    /// The kinds of which some are missing here for lack of room.
+    pub(super) omitted: BTreeSet<Permission>,
+    /// Those with a copied grant afterwards.
+    pub(super) principals: BTreeSet<String>,
+}
+
+/// The topics of this cluster, by what they are to the mirror.
+#[derive(Default)]
+struct Topics<'a> {
+    /// They follow the source, or are about to be created.
+    mirrored: BTreeSet<Names<'a>>,
+    /// They are stopped, or the source no longer has them.
+    detached: BTreeSet<Names<'a>>,
+    /// The stopped ones among these.
+    stopped: BTreeSet<Names<'a>>,
+    /// They never were part of the mirror.
+    foreign: BTreeSet<Names<'a>>,
+}
+
+fn is_denial(acl: &Acl) -> bool {
+    acl.permission == Permission::Deny
+}
+
+fn is_for_topics(acl: &&Acl) -> bool {
+    acl.resource == ResourceType::Topic
+}
+
+impl Round<'_> {
+    /// `None` if the ACLs cannot follow the source. `mirrored` names the topics that do.
+    pub(super) fn acl_changes(
+        &mut self,
+        described: Result<Option<Vec<DescribeAclsResource>>, String>,
+        mirrored: &BTreeSet<String>,
+    ) -> Option<AclChanges> {
+        let changes = match described {
+            Ok(Some(resources)) => self.storable_acls(resources).and_then(|acls| self.compare_acls(&acls, mirrored)),
+            Ok(None) => {
+                if self.target.config.authorizer().is_some() {
+                    self.findings.add(Note, "The source has no authorizer, so its clients need ACLs from you.");
+                }
+                Ok(AclChanges::default())
+            }
+            Err(reason) => Err(reason),
+        };
+        changes.inspect_err(|reason| self.report_missing_acls(reason)).ok()
+    }
+
+    pub(super) fn report_missing_acls(&mut self, reason: &str) {
+        let (severity, effect) = match self.target.config.authorizer() {
+            Some(_) => (Error, "ACLs are not copied, and so no new topics either"),
+            None => (Warning, "ACLs are not copied"),
+        };
+        self.findings.add(severity, format!("{effect}: {reason}. To do without ACLs, set mirror.acls.enable=false."));
+    }
+
+    /// Where this cluster cannot express an ACL, it leaves out a grant, and makes a denial wider.
+    fn storable_acls(&mut self, resources: Vec<DescribeAclsResource>) -> Result<BTreeSet<Acl>, String> {
+        let (mut storable, mut volume) = (BTreeSet::new(), Volume::default());
+        for (named, entry) in resources.iter().flat_map(|named| named.acls.iter().map(move |entry| (named, entry))) {
+            let (Some(resource), Some(operation)) =
+                (ResourceType::from_code(named.resource_type), Operation::from_code(entry.operation))
+            else {
+                self.findings.add(Note, "ACLs for operations and resources that do not exist here are left out.");
+                continue;
+            };
+            let permission = Permission::from_code(entry.permission_type).ok_or("one has an unknown permission")?;
+            let pattern = PatternType::from_code(named.pattern_type).filter(|_| !named.resource_name.is_empty());
+            let (name, principal, host) = (named.resource_name.clone(), entry.principal.clone(), entry.host.clone());
+            let is_host_usable =
+                !is_network(&host) || (features::has_cidr_hosts(self.target.image) && host.parse::<Cidr>().is_ok());
+            let literal = PatternType::Literal;
+            let mut acl =
+                Acl { resource, pattern: pattern.unwrap_or(literal), name, principal, host, operation, permission };
+            let copy = MirrorCopy::Acl(acl.clone());
+            volume = volume.with(&acl);
+            volume.check(1)?;
+            if is_denial(&acl)
+                && is_for_topics(&&acl)
+                && (operation, &*acl.principal, &*acl.host) == (Operation::Write, EVERYONE, ANY)
+            {
+                self.findings.add(Note, format!("The {copy} is taken for the fence of a cut-over, and is not copied."));
+                continue;
+            }
+            // It matches no client at the source either.
+            if acl.host.is_empty() || !acl.principal.contains(':') {
+                self.report_left_out(&copy, "its principal or host is invalid");
+                continue;
+            }
+            if pattern.is_none() || !is_host_usable {
+                let reason =
+                    if is_host_usable { "its pattern is unknown" } else { "its network is not supported here" };
+                if !is_denial(&acl) {
+                    self.report_left_out(&copy, reason);
+                    continue;
+                }
+                if pattern.is_none() {
+                    acl.name = ANY.to_owned();
+                }
+                if !is_host_usable {
+                    acl.host = ANY.to_owned();
+                }
+                self.findings.add(Warning, format!("The {copy} is widened to *, because {reason}."));
+            }
+            storable.insert(acl);
+        }
+        Ok(storable)
+    }
+
+    fn compare_acls(&mut self, source: &BTreeSet<Acl>, mirrored: &BTreeSet<String>) -> Result<AclChanges, String> {
+        let image = self.target.image;
+        let mut topics = Topics { mirrored: mirrored.iter().map(|it| Names::one(it)).collect(), ..Topics::default() };
+        for topic in image.topics().filter(|it| !it.name.is_internal() && !mirrored.contains(it.name.as_str())) {
+            let entry = image.mirrors().topic(topic.id).filter(|entry| entry.mirror_name == self.target.name);
+            let name = Names::one(topic.name.as_str());
+            if entry.is_some() { &mut topics.detached } else { &mut topics.foreign }.insert(name);
+            topics.stopped.extend(entry.filter(|entry| !entry.state.follows_source()).map(|_| name));
+        }
+        let copies = self.copies().filter_map(|copy| if let MirrorCopy::Acl(acl) = copy { Some(acl) } else { None });
+        let copied: BTreeSet<Acl> = copies.collect();
+        let mut wanted = WantedAcls::new(&copied);
+        self.want_topic_acls(source, &copied, &topics, &mut wanted)?;
+        self.want_other_acls(source, &copied, &topics, &mut wanted)?;
+        let WantedAcls { acls: wanted, omitted, .. } = wanted;
+        if !omitted.is_empty() {
+            let message = "Some ACLs are too long or too many to be copied. Add those for prefixes and for * here, so \
+                           that they need no copy for each topic.";
+            self.findings.add(Error, message);
+        }
+        // After a reversal, this may be a right that was revoked in the other cluster.
+        for acl in image.acls().iter().map(|(_, acl)| acl).filter(is_for_topics).filter(|acl| !is_denial(acl)) {
+            if !wanted.contains(acl) && !copied.contains(acl) && Names::of(acl).includes_any(&topics.mirrored) {
+                let own = MirrorCopy::Acl(acl.clone());
+                let message =
+                    format!("The {own} exists only here, and covers mirror topics. Remove it if it was revoked.");
+                self.findings.add(Warning, message);
+            }
+        }
+        match self.target.config.authorizer() {
+            None if !wanted.is_empty() => {
+                self.findings
+                    .add(Warning, "Copied ACLs have no effect, because this cluster lacks authorizer.class.name.");
+            }
+            Some(authorizer) if authorizer.allow_everyone_if_no_acl_found => {
+                self.findings
+                    .add(Note, "Topics without ACLs are open here, because of allow.everyone.if.no.acl.found.");
+            }
+            _ => {}
+        }
+        let change = |acl: &Acl, value| ChangedCopy { key: MirrorCopy::Acl(acl.clone()).key(), value };
+        let added = |denies| {
+            let missing = wanted.iter().filter(|acl| is_denial(acl) == denies && !image.acls().contains(acl));
+            missing.map(|acl| change(acl, Some(String::new()))).collect()
+        };
+        let removed = |denies| {
+            copied.difference(&wanted).filter(|acl| is_denial(acl) == denies).map(|acl| change(acl, None)).collect()
+        };
+        Ok(AclChanges {
+            added_denials: added(true),
+            added_grants: added(false),
+            removed_grants: removed(false),
+            removed_denials: removed(true),
+            omitted,
+            principals: wanted.iter().filter(|acl| !is_denial(acl)).map(|acl| acl.principal.clone()).collect(),
+        })
+    }
+
+    fn want_topic_acls<'a>(
+        &mut self,
+        source: &'a BTreeSet<Acl>,
+        copied: &'a BTreeSet<Acl>,
+        topics: &Topics<'a>,
+        wanted: &mut WantedAcls<'_>,
+    ) -> Result<(), String> {
+        let present = self.target.image.acls();
+        let belongs_to_mirror = |names: &Names<'a>| {
+            let ending = if names.is_prefix { ARBITRARY_ENDING } else { "" };
+            self.config.includes_topic(&format!("{}{ending}", names.start)) && !names.includes_any(&topics.foreign)
+        };
+        let own: BTreeSet<_> = source.iter().filter(is_for_topics).map(Names::of).filter(belongs_to_mirror).collect();
+        let is_mutual = self.is_mutual;
+        let takes_new_acls = |names: &Names<'a>| !is_mutual && !names.includes_any(&topics.detached);
+        // A narrowed denial also has to cover the grants for topics that do not exist yet.
+        let parts: BTreeSet<_> = own.iter().copied().filter(takes_new_acls).chain(topics.mirrored.clone()).collect();
+        for acl in source.iter().filter(is_for_topics) {
+            let names = Names::of(acl);
+            let fits = own.contains(&names) || (is_denial(acl) && names.has_prefix_in(&own));
+            let is_kept = present.contains(acl) && (fits || !copied.contains(acl));
+            if is_kept || (fits && takes_new_acls(&names)) {
+                wanted.insert(acl.clone())?;
+                continue;
+            }
+            names.select(&parts).try_for_each(|part| wanted.insert(part.narrow(acl)))?;
+            if !names.includes_any(&parts) {
+                self.findings.add(Note, "ACLs for topics that do not follow the source are left out.");
+            } else if names.is_prefix {
+                let copy = MirrorCopy::Acl(acl.clone());
+                let message =
+                    format!("The {copy} is copied only for the mirror's topics. Add it here if others need it.");
+                self.findings.add(Warning, message);
+            }
+        }
+        for acl in copied.iter().filter(is_for_topics).filter(|acl| present.contains(acl)) {
+            if !wanted.acls.contains(acl) {
+                Names::of(acl).select(&topics.detached).try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn want_other_acls<'a>(
+        &mut self,
+        source: &BTreeSet<Acl>,
+        copied: &'a BTreeSet<Acl>,
+        topics: &Topics<'a>,
+        wanted: &mut WantedAcls<'_>,
+    ) -> Result<(), String> {
+        let present = self.target.image.acls();
+        // The users of stopped topics have moved here, and still need their groups when the source is tidied up.
+        let moved = copied.iter().filter(is_for_topics).filter(|acl| !is_denial(acl));
+        let moved: BTreeSet<&str> =
+            moved.filter(|acl| Names::of(acl).includes_any(&topics.stopped)).map(|acl| &*acl.principal).collect();
+        let has_moved = |acl: &Acl| {
+            moved.contains(&*acl.principal)
+                || moved.contains(EVERYONE)
+                || (acl.principal == EVERYONE && !moved.is_empty())
+        };
+        let group_grants = source.iter().filter(|acl| acl.resource == ResourceType::Group && !is_denial(acl));
+        let group_grants: BTreeSet<_> = group_grants.map(Names::of).collect();
+        let mut lacks_denial = false;
+        for acl in source.iter().filter(|acl| !is_for_topics(acl)) {
+            let (names, is_new) = (Names::of(acl), !present.contains(acl));
+            let is_included = match acl.resource {
+                ResourceType::Group if is_denial(acl) && names.has_prefix_in(&group_grants) => true,
+                ResourceType::Group => names.is_prefix || self.config.includes_group(&acl.name),
+                ResourceType::TransactionalId => true,
+                _ => self.config.cluster_acls_enable,
+            };
+            if !is_included && acl.resource == ResourceType::Group {
+                self.findings.add(Note, "ACLs for groups that the mirror does not include are left out.");
+            } else if !is_included {
+                self.findings.add(Note, "ACLs for the cluster, users and tokens need mirror.cluster.acls.enable=true.");
+            } else if is_new && self.is_mutual {
+                self.report_left_out(&MirrorCopy::Acl(acl.clone()), MUTUAL);
+            } else if is_new && is_denial(acl) && has_moved(acl) {
+                self.report_left_out(&MirrorCopy::Acl(acl.clone()), "its principal uses a stopped topic");
+            } else {
+                wanted.insert(acl.clone())?;
+            }
+            lacks_denial |= is_included && is_denial(acl) && !wanted.acls.contains(acl);
+        }
+        if lacks_denial {
+            // It may be meant to replace one of these.
+            let mut denials =
+                copied.iter().filter(|acl| !is_for_topics(acl) && is_denial(acl) && present.contains(acl));
+            denials.try_for_each(|acl| wanted.insert(acl.clone()))?;
+        }
+        for acl in copied.iter().filter(|acl| !is_for_topics(acl) && has_moved(acl) && present.contains(acl)) {
+            if !wanted.acls.contains(acl) {
+                let copy = MirrorCopy::Acl(acl.clone());
+                self.findings
+                    .add(Note, format!("The {copy} stays until you remove it: its principal uses a stopped topic."));
+                wanted.insert(acl.clone())?;
+            }
+        }
+        Ok(())
+    }
+}

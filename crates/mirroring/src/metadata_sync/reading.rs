@@ -1,0 +1,168 @@
+//! The requests to the source. Errors are reasons that can follow a colon.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_config::ConfigSource;
+use dohle_metadata::config_resource_type::{GROUP, TOPIC};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::describe_acls_response::DescribeAclsResource;
+use dohle_protocol::messages::describe_client_quotas_response::EntryData;
+use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use dohle_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+use dohle_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
+    DescribeMirrorsRequest, DescribeMirrorsResponse, ListConfigResourcesRequest, ListGroupsRequest,
+};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+
+use super::COPIES_MAX;
+use crate::source::{SourceCluster, SourceError};
+
+const RESOURCES_PER_REQUEST: usize = 200;
+const REQUESTS_IN_FLIGHT: usize = 4;
+/// The code in a filter of ACLs that matches everything.
+const ANY: i8 = 1;
+/// The limit of the names and values of all groups' settings together.
+const GROUP_CONFIGS_BYTES_MAX: usize = 8 << 20;
+
+/// The settings that each group has of its own, or why they are unknown.
+pub(super) type GroupConfigs = BTreeMap<String, Result<Vec<(String, String)>, String>>;
+
+type ConfigAnswers<'a> = BoxStream<'a, Result<Vec<DescribeConfigsResult>, String>>;
+
+/// Explains an error code. `right` is the operation that the request needs.
+pub(super) fn check(code: i16, right: &str) -> Result<(), String> {
+    let lacks = |resource| Err(format!("the mirror's user lacks {right} on the {resource} at the source"));
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(ErrorCode::ClusterAuthorizationFailed) => lacks("cluster"),
+        Some(ErrorCode::TopicAuthorizationFailed) => lacks("topic"),
+        Some(ErrorCode::GroupAuthorizationFailed) => lacks("group"),
+        Some(error) => Err(format!("the source answers {}", error.name())),
+        None => Err(format!("the source answers with the error {code}")),
+    }
+}
+
+fn if_supported<T>(answer: Result<T, SourceError>) -> Result<Option<T>, SourceError> {
+    match answer {
+        Err(SourceError::Unsupported(_)) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// The mirrors that the source has itself. `None` if it cannot have any.
+///
+/// # Errors
+/// If there is no response. Its error code is left to the caller.
+pub(crate) async fn read_source_mirrors(
+    source: &SourceCluster,
+) -> Result<Option<DescribeMirrorsResponse>, SourceError> {
+    if_supported(source.ask(None, &DescribeMirrorsRequest::default()).await)
+}
+
+/// The responses are large, so the caller takes them one by one.
+pub(super) fn topic_configs(source: &SourceCluster, names: Vec<String>) -> ConfigAnswers<'_> {
+    configs(source, TOPIC, names)
+}
+
+fn configs(source: &SourceCluster, resource_type: i8, names: Vec<String>) -> ConfigAnswers<'_> {
+    let resource =
+        move |resource_name| DescribeConfigsResource { resource_type, resource_name, configuration_keys: None };
+    let answers = stream::iter(names).map(resource).chunks(RESOURCES_PER_REQUEST).map(move |resources| async move {
+        let answer = source.ask(None, &DescribeConfigsRequest { resources, ..Default::default() }).await;
+        answer.map(|response| response.results).map_err(|error| error.to_string())
+    });
+    answers.buffered(REQUESTS_IN_FLIGHT).boxed()
+}
+
+/// The effective settings of a resource.
+pub(super) fn described(result: DescribeConfigsResult) -> Result<Vec<DescribeConfigsResourceResult>, String> {
+    check(result.error_code, "DescribeConfigs")?;
+    if result.configs.is_empty() { Err("the source lists none".to_owned()) } else { Ok(result.configs) }
+}
+
+/// `None` if the source has no authorizer.
+pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAclsResource>>, String> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let response = source.ask(None, &request).await.map_err(|error| error.to_string())?;
+    if response.error_code == ErrorCode::SecurityDisabled.code() {
+        return Ok(None);
+    }
+    check(response.error_code, "Describe").map(|()| Some(response.resources))
+}
+
+pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, String> {
+    let answer = if_supported(source.ask(None, &DescribeClientQuotasRequest::default()).await);
+    let response = answer.map_err(|error| error.to_string())?.ok_or("Kafka describes them only from 2.6 on")?;
+    check(response.error_code, "DescribeConfigs")?;
+    Ok(response.entries.unwrap_or_default())
+}
+
+/// Reads the settings of the mirror's groups that may have any, and of the given ones.
+pub(super) async fn group_configs(
+    source: &SourceCluster,
+    mut groups: BTreeSet<String>,
+) -> Result<GroupConfigs, String> {
+    // Settings of groups came with Kafka 4.0, and so did this version.
+    let version = if_supported(source.version_of::<ConsumerGroupDescribeRequest>(None).await);
+    if version.map_err(|error| error.to_string())? < Some(1) {
+        return Ok(GroupConfigs::new());
+    }
+    groups.extend(configured_groups(source).await?);
+    groups.retain(|group| source.config().includes_group(group));
+    if groups.len() > COPIES_MAX {
+        return Err(format!("there are more than {COPIES_MAX} groups"));
+    }
+    let (mut found, mut size_bytes) = (GroupConfigs::new(), 0);
+    let mut answers = configs(source, GROUP, groups.iter().cloned().collect());
+    while let Some(results) = answers.next().await {
+        for result in results? {
+            let Some(group) = groups.take(&result.resource_name) else { continue };
+            let own = described(result).map(|configs| -> Vec<(String, String)> {
+                let own = configs.into_iter().filter(|it| it.config_source == ConfigSource::Group.code());
+                own.filter_map(|it| Some((it.name, it.value?))).collect()
+            });
+            size_bytes +=
+                own.iter().flatten().map(|(name, value)| group.len() + name.len() + value.len()).sum::<usize>();
+            found.insert(group, own);
+        }
+        if size_bytes > GROUP_CONFIGS_BYTES_MAX {
+            return Err(format!("they have more than {GROUP_CONFIGS_BYTES_MAX} bytes"));
+        }
+    }
+    found.extend(groups.into_iter().map(|group| (group, Err("the source leaves them out".to_owned()))));
+    Ok(found)
+}
+
+/// The groups with settings. Before Kafka 4.1, or without the right to list them, those to which settings can apply.
+async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, String> {
+    if source.version_of::<ListConfigResourcesRequest>(None).await.is_ok_and(|version| version >= 1) {
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+        let response = source.ask(None, &request).await.map_err(|error| error.to_string())?;
+        if response.error_code == ErrorCode::None.code() {
+            return Ok(response.config_resources.into_iter().map(|it| it.resource_name).collect());
+        }
+    }
+    let lists = stream::iter(source.brokers())
+        .map(move |broker| async move { source.ask(Some(broker), &ListGroupsRequest::default()).await });
+    let (mut lists, mut groups) = (lists.buffered(REQUESTS_IN_FLIGHT).boxed(), Vec::new());
+    while let Some(list) = lists.next().await {
+        let list = list.map_err(|error| error.to_string())?;
+        check(list.error_code, "Describe")?;
+        let modern = list.groups.into_iter().filter(|group| !group.group_type.eq_ignore_ascii_case("classic"));
+        groups.extend(modern.map(|group| group.group_id));
+        if groups.len() > COPIES_MAX {
+            return Err(format!("there are more than {COPIES_MAX} groups"));
+        }
+    }
+    Ok(groups)
+}

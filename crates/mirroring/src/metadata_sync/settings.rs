@@ -1,0 +1,93 @@
+//! Decides which settings a mirror topic stores, so that it behaves as at the source.
+
+use std::collections::BTreeMap;
+
+use dohle_config::property::{Scope, properties};
+use dohle_config::{ConfigSource, TopicConfig, validate_topic_config};
+use dohle_controller::{RETENTION_SETTINGS, severity_of_uncopied};
+use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use dohle_protocol::messages::update_mirror_request::CopiedConfig;
+use dohle_protocol::mirrors::MirrorSeverity::{Note, Warning};
+
+use super::Round;
+
+/// Like the settings of retention, it is stored even if it equals our default, since a later one could remove records.
+const COMPACTION_LAG: &str = "min.compaction.lag.ms";
+/// Kafka 3.6 has split this setting into the next two, and 4.0 has removed it.
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// The copied settings are numbers and a few words.
+const VALUE_BYTES_MAX: usize = 100;
+
+impl Round<'_> {
+    /// The settings of a topic to set or to remove, given its effective ones at the source.
+    pub(super) fn setting_changes(
+        &mut self,
+        topic: &str,
+        configs: Vec<DescribeConfigsResourceResult>,
+    ) -> Vec<CopiedConfig> {
+        let stored = self.target.image.topic_overrides(&topic.into());
+        let described = with_current_names(configs);
+        // A source that hides its retention must not bring this cluster's default into force.
+        let is_gone = |name: &&String| !described.contains_key(*name) && !RETENTION_SETTINGS.contains(&name.as_str());
+        let gone = stored.keys().filter(is_gone).filter(|name| self.config.copies_topic_config(name));
+        let mut changes: Vec<_> = gone.map(|name| CopiedConfig { name: name.clone(), value: None }).collect();
+        for name in RETENTION_SETTINGS.iter().filter(|name| !described.contains_key(**name)) {
+            self.findings.add(Warning, format!("The source does not tell {name} of some topics, so it is not copied."));
+        }
+        for (name, (value, origin)) in described {
+            if !self.is_copied(topic, &name, &value, origin) {
+                continue;
+            }
+            let defaults = &self.target.config.topic_defaults;
+            let is_needed = origin == ConfigSource::Topic.code()
+                || RETENTION_SETTINGS.contains(&name.as_str())
+                || (name == COMPACTION_LAG && value != "0")
+                || TopicConfig::resolve(defaults, &BTreeMap::from([(name.clone(), value.clone())])) != *defaults;
+            let value = is_needed.then_some(value);
+            if stored.get(&name) != value.as_ref() {
+                changes.push(CopiedConfig { name, value });
+            }
+        }
+        changes
+    }
+
+    /// Reports a setting that is not copied, unless nobody has set it at the source.
+    fn is_copied(&mut self, topic: &str, name: &str, value: &str, origin: i8) -> bool {
+        let is_set = origin != ConfigSource::Default.code();
+        if !self.config.copies_topic_config(name) {
+            if is_set {
+                self.findings.add(Note, format!("The source sets {name} for topics, which the mirror does not copy."));
+            }
+            return false;
+        }
+        if properties().find(Scope::Topic, name).is_none() {
+            if is_set {
+                self.findings.add(Warning, format!("The source sets {name} for topics, which is unknown here."));
+            }
+            return false;
+        }
+        let reason = match validate_topic_config(name, Some(value)) {
+            _ if value.len() > VALUE_BYTES_MAX => "Its value is too long.".to_owned(),
+            Err(error) => error.to_string(),
+            Ok(()) => return true,
+        };
+        let message = format!("The setting {name} of the topic {topic} is not copied: {reason}");
+        self.findings.add_for_topic(severity_of_uncopied(name), topic, message);
+        false
+    }
+}
+
+/// The values with the codes of their origins.
+fn with_current_names(configs: Vec<DescribeConfigsResourceResult>) -> BTreeMap<String, (String, i8)> {
+    let mut values: BTreeMap<_, _> =
+        configs.into_iter().filter_map(|it| Some((it.name, (it.value?, it.config_source)))).collect();
+    if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
+        for name in TIMESTAMP_LIMITS {
+            if values.get(name).is_none_or(|(value, _)| value.parse() == Ok(i64::MAX)) {
+                values.insert(name.to_owned(), difference.clone());
+            }
+        }
+    }
+    values
+}
