@@ -1,0 +1,390 @@
+//! One description of the mirrors from the responses of all brokers.
+//!
+//! Only the leader of a partition knows its progress, and only the coordinator knows about offsets and metadata. What a
+//! silent broker would have said is `None`, and so is every sum that would contain it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dohle_protocol::messages::DescribeMirrorsResponse;
+use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
+
+use super::{MirrorFailureCause, MirrorSettings, MirrorSeverity, MirrorState};
+use crate::admin::UnansweredBrokers;
+use crate::admin::own_apis::time_in;
+
+/// What the brokers say about mirrors. It is empty in a cluster without any.
+#[derive(Clone, Debug, Default)]
+pub struct Mirrors {
+    /// The mirrors.
+    pub by_name: BTreeMap<String, MirrorDescription>,
+    /// The stopped topics whose mirror was deleted.
+    pub former_topics: BTreeMap<String, MirroredTopic>,
+    /// The topics that an operator has made read-only, for a cut-over to another cluster.
+    pub read_only_topics: BTreeSet<String>,
+    /// The brokers whose knowledge is missing.
+    pub unanswered: UnansweredBrokers,
+}
+
+/// A mirror.
+#[derive(Clone, Debug, Default)]
+pub struct MirrorDescription {
+    /// Its name.
+    pub name: String,
+    /// `None` for a state of a later release.
+    pub state: Option<MirrorState>,
+    /// The id of its source.
+    pub source_cluster_id: String,
+    /// The broker that copies metadata and offsets.
+    pub coordinator: Option<i32>,
+    /// Whether that has answered. If not, the ages, the groups and the findings are unknown.
+    pub has_coordinator_answered: bool,
+    /// For how long the coordinator has been copying this mirror.
+    pub coordinating_time: Option<Duration>,
+    /// Why its last request to the source has failed.
+    pub source_problem: Option<String>,
+    /// Empty without DescribeConfigs on the cluster.
+    pub settings: MirrorSettings,
+    /// How long ago the copied offsets were read. `None` also if this coordinator has not copied any yet.
+    pub offsets_age: Option<Duration>,
+    /// The same for topics, settings, ACLs and quotas.
+    pub metadata_age: Option<Duration>,
+    /// The number of groups whose offsets are copied.
+    pub copied_groups: Option<i32>,
+    /// What the coordinator leaves out, or cannot do.
+    pub findings: Vec<MirrorRemark>,
+    /// Its topics in all states, as far as the client may describe them.
+    pub topics: BTreeMap<String, MirroredTopic>,
+}
+
+/// Something that a broker has noticed about a mirror or its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorRemark {
+    /// How much it matters. That of a later release counts as an error.
+    pub severity: MirrorSeverity,
+    /// The topic that it is about.
+    pub topic: Option<String>,
+    /// The group that it is about.
+    pub group: Option<String>,
+    /// Whole sentences, which may contain text from the source.
+    pub message: String,
+}
+
+/// A topic that is or was mirrored.
+#[derive(Clone, Debug, Default)]
+pub struct MirroredTopic {
+    /// The newest state that a broker knows. `None` for that of a later release.
+    pub state: Option<MirrorState>,
+    /// Whether all brokers that have answered know that state.
+    pub is_settled: bool,
+    /// When it was created, paused or resumed, or began to stop, in milliseconds since 1970.
+    pub changed_at_ms: i64,
+    /// The cluster of its records.
+    pub source_cluster_id: String,
+    /// Whether the first copy has reached the end of the source.
+    pub has_caught_up: bool,
+    /// For a stopped topic, the number of offsets that the source has beyond the copied ones.
+    pub uncopied_records: Option<i64>,
+    /// All its partitions by index, including those whose leader has not answered.
+    pub partitions: BTreeMap<i32, MirroredPartition>,
+}
+
+/// A partition of a [`MirroredTopic`].
+#[derive(Clone, Debug, Default)]
+pub struct MirroredPartition {
+    /// `None` if no leader has answered. Only a failure can be known then.
+    pub leader_epoch: Option<i32>,
+    /// The offset at which the committed copied records end.
+    pub mirrored_end: Option<i64>,
+    /// The high watermark of the source at the last contact.
+    pub source_end: Option<i64>,
+    /// How far it is behind the source in time.
+    pub lag_time: Option<Duration>,
+    /// How long ago the source last confirmed its records.
+    pub contact_age: Option<Duration>,
+    /// Whether a copied transaction lacks its marker.
+    pub has_open_transaction: bool,
+    /// The number of transactions that this leader has aborted at the stop.
+    pub aborted_transactions: i32,
+    /// Why it needs an operator.
+    pub failure: Option<PartitionFailure>,
+    /// Why it does not advance although it has not failed. The leader keeps trying.
+    pub problem: Option<String>,
+}
+
+/// Why a mirror partition has failed.
+#[derive(Clone, Debug)]
+pub struct PartitionFailure {
+    /// `None` for a cause of a later release.
+    pub cause: Option<MirrorFailureCause>,
+    /// Where the log ends after a recovery.
+    pub recovery_offset: Option<i64>,
+    /// What has happened.
+    pub message: String,
+}
+
+/// How far some partitions are behind their source. Each value is `None` unless it is known for all of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorLag {
+    /// The sum of the offsets that were missing at the last contact.
+    pub records: Option<i64>,
+    /// The longest lag.
+    pub time: Option<Duration>,
+    /// The longest time since a contact.
+    pub contact_age: Option<Duration>,
+}
+
+impl Mirrors {
+    /// Combines the responses of different brokers.
+    #[must_use]
+    pub fn merge(responses: impl IntoIterator<Item = DescribeMirrorsResponse>) -> Self {
+        let (mut merged, mut views, mut brokers) = (Self::default(), BTreeMap::<_, Vec<_>>::new(), 0);
+        for response in responses {
+            brokers += 1;
+            merged.read_only_topics.extend(response.read_only_topics);
+            for mirror in response.mirrors {
+                if mirror.is_coordinator || !merged.by_name.contains_key(&mirror.name) {
+                    merged.by_name.insert(mirror.name.clone(), MirrorDescription::new(mirror));
+                }
+            }
+            for topic in response.topics {
+                views.entry(topic.name.clone()).or_default().push(topic);
+            }
+        }
+        for (name, views) in views {
+            let newest = views.iter().max_by_key(|it| (it.changed_at_ms, it.state, it.partition_count));
+            let Some(newest) = newest else { continue };
+            let mirror = merged.by_name.get_mut(&newest.mirror_name);
+            let topics = mirror.map_or(&mut merged.former_topics, |mirror| &mut mirror.topics);
+            topics.insert(name, MirroredTopic::merge(newest, &views, brokers));
+        }
+        merged
+    }
+
+    /// Finds a topic, and its mirror unless that was deleted.
+    #[must_use]
+    pub fn topic(&self, name: &str) -> Option<(Option<&MirrorDescription>, &MirroredTopic)> {
+        let found = self.by_name.values().find_map(|mirror| Some((Some(mirror), mirror.topics.get(name)?)));
+        found.or_else(|| Some((None, self.former_topics.get(name)?)))
+    }
+}
+
+impl MirrorDescription {
+    fn new(mirror: DescribedMirror) -> Self {
+        let findings = mirror.findings.into_iter().map(|it| MirrorRemark {
+            topic: it.topic,
+            group: it.group,
+            ..MirrorRemark::new(it.severity, it.message)
+        });
+        Self {
+            name: mirror.name,
+            state: MirrorState::from_code(mirror.state),
+            source_cluster_id: mirror.source_cluster_id,
+            coordinator: Some(mirror.coordinator_id).filter(|id| *id >= 0),
+            has_coordinator_answered: mirror.is_coordinator,
+            coordinating_time: time_in(mirror.coordinating_ms),
+            source_problem: mirror.source_problem,
+            settings: mirror.configs.into_iter().filter_map(|it| Some((it.name, it.value?))).collect(),
+            offsets_age: time_in(mirror.offsets_age_ms),
+            metadata_age: time_in(mirror.metadata_age_ms),
+            copied_groups: (mirror.offsets_age_ms >= 0).then_some(mirror.copied_groups),
+            findings: findings.collect(),
+            topics: BTreeMap::new(),
+        }
+    }
+
+    /// Its state as a word.
+    #[must_use]
+    pub fn state_name(&self) -> &'static str {
+        self.state.map_or("unknown", MirrorState::name)
+    }
+
+    /// The bootstrap addresses of its source. Needs DescribeConfigs on the cluster.
+    #[must_use]
+    pub fn source_address(&self) -> Option<&str> {
+        self.settings.get("bootstrap.servers").map(String::as_str)
+    }
+
+    /// The lag of the topics that are mirrored or paused. It is zero if there are none.
+    #[must_use]
+    pub fn lag(&self) -> MirrorLag {
+        MirrorLag::of(self.topics.values().filter(|it| it.follows_source()).flat_map(|it| it.partitions.values()))
+    }
+
+    /// All partitions, each with its topic and index.
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, i32, &MirroredPartition)> {
+        let topics = self.topics.iter();
+        topics.flat_map(|(name, topic)| topic.partitions.iter().map(|(index, it)| (name.as_str(), *index, it)))
+    }
+
+    /// The failed partitions, each with its topic and index.
+    pub fn failures(&self) -> impl Iterator<Item = (&str, i32, &PartitionFailure)> {
+        self.partitions().filter_map(|(topic, index, it)| Some((topic, index, it.failure.as_ref()?)))
+    }
+}
+
+impl MirrorRemark {
+    pub(super) fn new(severity: i8, message: String) -> Self {
+        let severity = MirrorSeverity::from_code(severity).unwrap_or(MirrorSeverity::Error);
+        Self { severity, topic: None, group: None, message }
+    }
+}
+
+impl MirroredTopic {
+    fn merge(newest: &DescribedTopic, views: &[DescribedTopic], brokers: usize) -> Self {
+        let views = || views.iter().filter(|it| it.topic_id == newest.topic_id);
+        let mut partitions: BTreeMap<_, _> =
+            (0..newest.partition_count).map(|index| (index, MirroredPartition::default())).collect();
+        for row in views().flat_map(|it| &it.partitions) {
+            // During an election, two brokers may answer as leaders.
+            let known = partitions.entry(row.partition_index).or_default();
+            if row.leader_epoch >= known.leader_epoch.unwrap_or(-1) {
+                *known = MirroredPartition::new(row);
+            }
+        }
+        Self {
+            state: MirrorState::from_code(newest.state),
+            is_settled: views().filter(|it| it.state == newest.state).count() == brokers,
+            changed_at_ms: newest.changed_at_ms,
+            source_cluster_id: newest.source_cluster_id.clone(),
+            has_caught_up: newest.has_caught_up,
+            uncopied_records: views().filter_map(|it| known(it.uncopied_records)).max(),
+            partitions,
+        }
+    }
+
+    /// Its state as a word.
+    #[must_use]
+    pub fn state_name(&self) -> &'static str {
+        self.state.map_or("unknown", MirrorState::name)
+    }
+
+    /// Whether it is mirrored or paused.
+    #[must_use]
+    pub fn follows_source(&self) -> bool {
+        self.state.is_some_and(MirrorState::follows_source)
+    }
+
+    /// The lag of its partitions. After a pause or a stop, it is the last known one.
+    #[must_use]
+    pub fn lag(&self) -> MirrorLag {
+        MirrorLag::of(self.partitions.values())
+    }
+}
+
+impl MirroredPartition {
+    fn new(row: &DescribedPartition) -> Self {
+        let failure = (row.failure_cause != 0).then(|| PartitionFailure {
+            cause: MirrorFailureCause::from_code(row.failure_cause),
+            recovery_offset: known(row.recovery_offset),
+            message: row.problem.clone().unwrap_or_default(),
+        });
+        Self {
+            leader_epoch: Some(row.leader_epoch).filter(|epoch| *epoch >= 0),
+            mirrored_end: known(row.mirrored_end),
+            source_end: known(row.source_end),
+            lag_time: time_in(row.lag_ms),
+            contact_age: time_in(row.contact_age_ms),
+            has_open_transaction: row.open_transactions > 0,
+            aborted_transactions: row.aborted_transactions,
+            problem: row.problem.clone().filter(|_| failure.is_none()),
+            failure,
+        }
+    }
+
+    /// Its lag. That in records is unknown after a failure, because equal offsets may mean different records then.
+    #[must_use]
+    pub fn lag(&self) -> MirrorLag {
+        let ends = self.source_end.zip(self.mirrored_end).filter(|_| self.failure.is_none());
+        let records = ends.map(|(source, mirrored)| (source - mirrored).max(0));
+        MirrorLag { records, time: self.lag_time, contact_age: self.contact_age }
+    }
+}
+
+impl PartitionFailure {
+    /// Its cause as a word.
+    #[must_use]
+    pub fn cause_name(&self) -> &'static str {
+        self.cause.map_or("unknown", MirrorFailureCause::name)
+    }
+
+    /// What an operator can do, in whole sentences.
+    #[must_use]
+    pub fn remedy(&self) -> &'static str {
+        self.cause
+            .map_or("`dohle mirror describe` of the brokers' release names the remedy.", MirrorFailureCause::remedy)
+    }
+}
+
+impl MirrorLag {
+    /// The lag of these partitions together.
+    #[must_use]
+    pub fn of<'a>(partitions: impl IntoIterator<Item = &'a MirroredPartition>) -> Self {
+        let none = Self { records: Some(0), time: Some(Duration::ZERO), contact_age: Some(Duration::ZERO) };
+        partitions.into_iter().map(MirroredPartition::lag).fold(none, |sum, lag| Self {
+            records: sum.records.zip(lag.records).map(|(a, b)| a.saturating_add(b)),
+            time: sum.time.zip(lag.time).map(|(a, b)| a.max(b)),
+            contact_age: sum.contact_age.zip(lag.contact_age).map(|(a, b)| a.max(b)),
+        })
+    }
+}
+
+fn known(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(state: MirrorState, partitions: Vec<DescribedPartition>) -> DescribeMirrorsResponse {
+        let (name, mirror_name, state) = ("orders".to_owned(), "main".to_owned(), state.code());
+        DescribeMirrorsResponse {
+            mirrors: vec![DescribedMirror { name: mirror_name.clone(), ..Default::default() }],
+            topics: vec![DescribedTopic {
+                name,
+                mirror_name,
+                state,
+                partition_count: 2,
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    fn leader(partition_index: i32, leader_epoch: i32, mirrored_end: i64) -> DescribeMirrorsResponse {
+        let row =
+            DescribedPartition { partition_index, leader_epoch, mirrored_end, source_end: 10, ..Default::default() };
+        response(MirrorState::Mirroring, vec![row])
+    }
+
+    #[test]
+    fn lag_needs_the_newest_leader_of_every_partition() {
+        let lag = |responses: Vec<_>| Mirrors::merge(responses).by_name["main"].lag().records;
+        assert_eq!(lag(vec![leader(0, 5, 7)]), None);
+        assert_eq!(lag(vec![leader(0, 5, 7), leader(0, 4, 1), leader(1, 4, 9)]), Some(4));
+    }
+
+    #[test]
+    fn failure_is_known_without_a_leader_and_offsets_only_with_the_coordinator() {
+        let failed =
+            response(MirrorState::Mirroring, vec![DescribedPartition { failure_cause: 1, ..Default::default() }]);
+        let mirror = &Mirrors::merge([failed.clone()]).by_name["main"];
+        assert_eq!((mirror.failures().count(), mirror.offsets_age, mirror.copied_groups), (1, None, None));
+
+        let mut coordinator = leader(1, 1, 1);
+        (coordinator.mirrors[0].is_coordinator, coordinator.mirrors[0].offsets_age_ms) = (true, 2000);
+        let mirror = &Mirrors::merge([failed.clone(), coordinator, failed]).by_name["main"];
+        assert_eq!(mirror.offsets_age, Some(Duration::from_secs(2)));
+    }
+
+    #[test]
+    fn state_is_settled_once_all_brokers_know_it() {
+        for (other, is_settled) in [(MirrorState::Stopping, false), (MirrorState::Stopped, true)] {
+            let merged = Mirrors::merge([MirrorState::Stopped, other].map(|state| response(state, Vec::new())));
+            let topic = &merged.by_name["main"].topics["orders"];
+            assert_eq!((topic.state, topic.is_settled), (Some(MirrorState::Stopped), is_settled));
+        }
+    }
+}
