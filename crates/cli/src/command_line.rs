@@ -32,6 +32,8 @@ pub(crate) enum Command {
     Drain(dohle_tools::DrainOptions),
     /// List the dead letters of a share group, and send their records again
     DeadLetters(dohle_tools::DeadLettersOptions),
+    /// Copy another cluster with equal offsets, and cut over or fail over to the copy
+    Mirror(dohle_tools::MirrorOptions),
     /// Serve the web console for a cluster of Dohle or Apache Kafka
     #[command(long_about = None, after_help = CONSOLE_HELP)]
     Console(ConsoleOptions),
@@ -181,7 +183,8 @@ pub(crate) struct StatusOptions {
     #[arg(long, short, value_name = "FILE", global = true)]
     pub(crate) command_config: Option<PathBuf>,
 
-    /// Wait until the cluster answers and has no problems, and until the next step of a migration is safe
+    /// Wait until the cluster answers and has no problems other than those of mirrors, and until the next step of a
+    /// migration is safe
     #[arg(long)]
     pub(crate) wait: bool,
 

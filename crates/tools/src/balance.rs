@@ -28,7 +28,7 @@ pub use self::options::{DrainOptions, RebalanceOptions};
 use self::run::{Halt, Run};
 use self::stalls::StallWatch;
 use crate::signals::interrupted;
-use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
 
 /// How often the tool looks at what it waits for.
 const POLL: Duration = Duration::from_millis(250);
@@ -66,12 +66,7 @@ pub fn drain(options: &DrainOptions) -> ExitCode {
 }
 
 fn connect(options: &Common) -> Result<Admin, Failure> {
-    let mut properties = optional_properties(options.command_config.as_deref())?;
-    match &options.bootstrap_server {
-        Some(servers) => properties.set("bootstrap.servers", servers),
-        None => properties.set_default("bootstrap.servers", "localhost:9092"),
-    }
-    prepare(&properties, "dohle-rebalance").map(Admin::new)
+    own_admin(options.bootstrap_server.as_deref(), options.command_config.as_deref(), "dohle-rebalance")
 }
 
 /// The client for questions to single brokers. With retries, a broker that has just died would hold up the run.

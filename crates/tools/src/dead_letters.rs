@@ -6,13 +6,13 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
-use dohle_client::Admin;
 use dohle_client::admin::{
     DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent, counted,
 };
 
+use crate::readable::printable;
 use crate::times::DateFormat;
-use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
 
 const HELP: &str = "\
 Each record is sent once, also if the command is interrupted and repeated. The topic DEAD_LETTER_TOPIC.resent remembers
@@ -87,12 +87,9 @@ pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
 }
 
 async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
-    let mut properties = optional_properties(options.command_config.as_deref())?;
-    match &options.bootstrap_server {
-        Some(servers) => properties.set("bootstrap.servers", servers),
-        None => properties.set_default("bootstrap.servers", "localhost:9092"),
-    }
-    let (admin, group) = (Admin::new(prepare(&properties, "dohle-dead-letters")?), &options.group);
+    let admin =
+        own_admin(options.bootstrap_server.as_deref(), options.command_config.as_deref(), "dohle-dead-letters")?;
+    let group = &options.group;
     let topic = match &options.dead_letter_topic {
         Some(topic) => topic.clone(),
         None => admin.dead_letter_topic(group).await?.ok_or_else(|| {
@@ -205,21 +202,6 @@ fn shown(bytes: Option<&Bytes>, bytes_max: usize) -> String {
         }
         Some(bytes) => printable(bytes),
     }
-}
-
-/// Text on one line that cannot control a terminal. Other bytes are written as in `\x00`.
-fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '"' | '\'' => text.push(character),
-                _ => text.extend(character.escape_debug()),
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use dohle_client::admin::balance::Journal;
 use dohle_client::admin::{counted, rounded_time};
 use tokio::time::Instant;
 
-use super::report::size;
 use super::say;
+use crate::readable::size;
 
 /// How often the progress is printed.
 const REPORT_EVERY: Duration = Duration::from_secs(5);

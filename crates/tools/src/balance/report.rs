@@ -9,19 +9,10 @@ use dohle_client::admin::{counted, rounded_time};
 
 use super::listed;
 use super::options::Common;
+use crate::readable::{aligned, size};
 
 /// How many moves are listed without `--all`.
 const LISTED_MAX: usize = 20;
-
-/// A size in decimal units, such as "1.2 MB".
-pub(super) fn size(bytes: u64) -> String {
-    let (mut value, mut units) = (bytes as f64, &["B", "KB", "MB", "GB", "TB", "PB"][..]);
-    while value >= 999.5 && units.len() > 1 {
-        (value, units) = (value / 1000.0, &units[1..]);
-    }
-    let decimals = usize::from(value < 9.95 && bytes >= 1000);
-    format!("{value:.decimals$} {}", units[0])
-}
 
 pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> {
     let mut text = aligned(&brokers(plan));
@@ -116,15 +107,4 @@ fn row(planned: &PlannedMove) -> Vec<String> {
     planned.changed_paths.iter().for_each(|(id, path)| copies += &format!(", to {path} on broker {id}"));
     let (topic, index) = &planned.partition;
     vec![format!("{topic}-{index}"), listed(&planned.from, ","), listed(&planned.to, ","), copies]
-}
-
-/// Lines whose cells stand below each other. The first row is the header.
-fn aligned(rows: &[Vec<String>]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        format!("{}\n", cells.join("  ").trim_end())
-    };
-    rows.iter().map(line).collect()
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dohle_protocol::record_batch::Record;
+use dohle_protocol::transactions::PRODUCER_RESET;
 use dohle_protocol::{DecodeError, Reader};
 use dohle_record_formats::internal::{CoordinatorLog, Embedded, RecordSchema};
 
@@ -137,6 +138,9 @@ pub(super) fn control(record: &Record) -> String {
     let text = || -> Result<String, DecodeError> {
         let (mut key, mut fields) = (Reader::new(&key), Reader::new(&value));
         let (_, kind) = (key.int16()?, key.int16()?);
+        if kind == PRODUCER_RESET {
+            return Ok(format!("controlType: PRODUCER_RESET({kind})"));
+        }
         let Some(label) = LABELS.get(usize::from(kind.cast_unsigned())) else {
             return Ok(format!("controlType: UNKNOWN({kind})"));
         };

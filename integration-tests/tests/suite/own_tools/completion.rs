@@ -32,7 +32,8 @@ const SHELLS: [(&str, &str); 3] = [
     ),
 ];
 
-const TYPED_AND_COMPLETED: [(&str, &str); 4] = [
+const TYPED_AND_COMPLETED: [(&str, &str); 5] = [
+    ("dohle mirror stop --for", "--force"),
     ("dohle kafka-reas", "kafka-reassign-partitions"),
     ("dohle kafka-features upgrade --dry", "--dry-run"),
     ("kafka-log-dirs --desc", "--describe"),

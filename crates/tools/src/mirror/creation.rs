@@ -1,0 +1,96 @@
+//! The verbs `check` and `create`.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dohle_client::Admin;
+use dohle_client::admin::mirrors::{CheckPurpose, MirrorCheck, MirrorSettings, MirrorSeverity};
+use dohle_client::admin::{Execution, UpgradeType, counted, only, rounded_time};
+use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
+
+use super::description::show_findings;
+use super::options::Definition;
+use super::{Wait, find, or_unknown, plain, say, settings};
+use crate::tool::{Ended, Failure};
+
+/// How long `create` waits for the first topics.
+const CREATION_MAX: Duration = Duration::from_secs(60);
+
+pub(super) async fn check(admin: &Admin, definition: &Definition) -> Ended {
+    let name = &definition.mirror;
+    let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
+    pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
+    raise_version(admin, Execution::ValidateOnly).await?;
+    say("Nothing stands in the way.")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn create(admin: &Admin, definition: &Definition) -> Ended {
+    let (name, settings) = (&definition.mirror, settings::effective(definition, None)?);
+    if find(admin, name).await?.is_some() {
+        return Err(Failure::text(format!("The mirror {name} exists already. `dohle mirror alter` changes it.")));
+    }
+    let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
+    raise_version(admin, Execution::Apply).await?;
+    admin.create_mirror(name, &source_id, &settings).await?;
+    say(format!("Created the mirror {name}."))?;
+    wait_for_topics(admin, name, usize::try_from(check.topic_count).unwrap_or(0)).await
+}
+
+/// A client that came before the topics could create them as ordinary ones.
+async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
+    let mut wait = Wait::new(CREATION_MAX);
+    loop {
+        let mirror = find(admin, name).await?.unwrap_or_default();
+        let created = mirror.topics.values().filter(|topic| topic.is_settled).count();
+        let state = format!("{created} of {} exist.", counted(expected, "topic"));
+        let is_complete = mirror.metadata_age.is_some() && created == mirror.topics.len();
+        let has_error = mirror.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
+        if is_complete && !has_error {
+            say(format!("It copies {}. `dohle mirror describe` shows how far it is.", counted(created, "topic")))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        if is_complete || !wait.goes_on(std::slice::from_ref(&state)).await {
+            show_findings(&mirror.findings)?;
+            return Err(Failure::text(format!("{state} The mirror keeps trying: see `dohle mirror describe`.")));
+        }
+    }
+}
+
+/// Prints what a broker finds at the source, and fails if an error is among it. Returns the source's cluster id, too.
+pub(super) async fn pass_check(
+    admin: &Admin,
+    name: &str,
+    settings: &MirrorSettings,
+    purpose: CheckPurpose,
+) -> Result<(String, MirrorCheck), Failure> {
+    let check = admin.check_mirror(name, settings, purpose).await?;
+    if let Some(id) = &check.source_cluster_id {
+        let round_trip = or_unknown(check.round_trip.map(rounded_time));
+        say(format!("Source: {}, cluster {id}, round trip {round_trip}", check.source_version))?;
+        let (topics, partitions) = (counted(check.topic_count, "topic"), counted(check.partition_count, "partition"));
+        say(format!("Selected: {topics} with {partitions}, and {}", counted(check.group_count, "group")))?;
+    }
+    show_findings(&check.findings)?;
+    let has_error = check.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
+    match check.source_cluster_id.clone() {
+        Some(id) if !has_error => Ok((id, check)),
+        _ => Err(Failure::text("The check has found errors. Nothing was changed.")),
+    }
+}
+
+/// Brings `dohle.version` to the level of mirrors, unless it is there.
+pub(super) async fn raise_version(admin: &Admin, execution: Execution) -> Result<(), Failure> {
+    if admin.describe_features(None).await?.features.get(DOHLE_VERSION).is_some_and(|it| it.finalized >= MIRRORS_FROM) {
+        return Ok(());
+    }
+    let levels = [(DOHLE_VERSION.to_owned(), MIRRORS_FROM)];
+    only(admin.update_features(&levels, UpgradeType::Upgrade, execution).await).map_err(|error| {
+        Failure::text(plain(format!(
+            "This needs {DOHLE_VERSION} {MIRRORS_FROM}, which was refused: {}",
+            error.message()
+        )))
+    })?;
+    let verb = if execution == Execution::Apply { "Raised" } else { "Creating the mirror will raise" };
+    Ok(say(format!("{verb} {DOHLE_VERSION} to {MIRRORS_FROM}. That cannot be undone, and shuts out earlier builds."))?)
+}

@@ -1,0 +1,175 @@
+//! The verbs `list` and `describe`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use dohle_client::Admin;
+use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorRemark, MirrorState, MirroredTopic, Mirrors};
+use dohle_client::admin::{counted, rounded_time};
+
+use super::options::DescribeOptions;
+use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unknown_mirror};
+use crate::readable::aligned;
+use crate::tool::Ended;
+
+/// A cell whose value has no meaning after a stop.
+const NONE: &str = "-";
+
+pub(super) async fn list(admin: &Admin) -> Ended {
+    let mirrors = admin.describe_mirrors(None).await?;
+    let rows = mirrors.by_name.values().map(|mirror| {
+        let is_stopped = mirror.state == Some(MirrorState::Stopped);
+        let [records, time, _] = lag_cells(mirror.lag(), !is_stopped);
+        [
+            mirror.name.clone(),
+            mirror.state_name().to_owned(),
+            mirror.topics.len().to_string(),
+            mirror.failures().count().to_string(),
+            records,
+            time,
+            if is_stopped { NONE.to_owned() } else { or_unknown(mirror.offsets_age.map(rounded_time)) },
+            mirror.source_address().unwrap_or(&mirror.source_cluster_id).to_owned(),
+        ]
+    });
+    show_table(["MIRROR", "STATE", "TOPICS", "FAILED", "LAG", "LAG-TIME", "OFFSETS-AGE", "SOURCE"], rows)?;
+    show_rest(&mirrors)
+}
+
+pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended {
+    let mut mirrors = admin.describe_mirrors(options.mirror.as_deref()).await?;
+    if let Some(name) = options.mirror.as_ref().filter(|name| !mirrors.by_name.contains_key(*name)) {
+        return Err(unknown_mirror(name));
+    }
+    if let Some(patterns) = &options.topics {
+        let names = mirrors.by_name.values().flat_map(|it| it.topics.keys()).chain(mirrors.former_topics.keys());
+        require_matches(patterns, names, "mirrored topic")?;
+        for topics in mirrors.by_name.values_mut().map(|it| &mut it.topics).chain([&mut mirrors.former_topics]) {
+            topics.retain(|name, _| patterns.matches(name));
+        }
+    }
+    if options.json {
+        writeln!(io::stdout(), "{:#}", json::mirrors(&mirrors))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let show = if options.partitions { show_partitions } else { show_topics };
+    for mirror in mirrors.by_name.values() {
+        show_heading(mirror)?;
+        show(&mirror.topics)?;
+        show_problems(mirror)?;
+        say("")?;
+    }
+    if !mirrors.former_topics.is_empty() {
+        say("Topics of deleted mirrors:")?;
+        show(&mirrors.former_topics)?;
+    }
+    show_rest(&mirrors)
+}
+
+fn show_rest(mirrors: &Mirrors) -> Ended {
+    if mirrors.by_name.is_empty() {
+        say("This cluster has no mirrors.")?;
+    }
+    if !mirrors.read_only_topics.is_empty() {
+        say(format!("Read-only until `dohle mirror writable`: {}", named(&mirrors.read_only_topics)))?;
+    }
+    for (broker, error) in &mirrors.unanswered {
+        tell(format!("warning: Broker {broker} has not answered: {}", error.message()));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show_heading(mirror: &MirrorDescription) -> io::Result<()> {
+    say(format!("Mirror {} of the cluster {}: {}", mirror.name, mirror.source_cluster_id, mirror.state_name()))?;
+    mirror.settings.iter().try_for_each(|(name, value)| say(format!("  {name}={value}")))?;
+    if mirror.state == Some(MirrorState::Stopped) {
+        return say("");
+    }
+    let copied = |age| match age {
+        Some(_) => format!("copied {}", ago(age)),
+        None if mirror.has_coordinator_answered => "not yet copied by the present coordinator".to_owned(),
+        None => "unknown, because the coordinator has not answered".to_owned(),
+    };
+    let groups = mirror.copied_groups.map_or_else(|| "groups".to_owned(), |count| counted(count, "group"));
+    say(format!("Offsets of {groups}: {}", copied(mirror.offsets_age)))?;
+    say(format!("Topics and settings: {}", copied(mirror.metadata_age)))?;
+    say("")
+}
+
+fn show_topics(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
+    let rows = topics.iter().map(|(name, topic)| {
+        let [records, time, contact] = lag_cells(topic.lag(), topic.follows_source());
+        let failed = topic.partitions.values().filter(|it| it.failure.is_some()).count().to_string();
+        [
+            name.clone(),
+            topic.state_name().to_owned(),
+            topic.partitions.len().to_string(),
+            failed,
+            records,
+            time,
+            contact,
+        ]
+    });
+    show_table(["TOPIC", "STATE", "PARTITIONS", "FAILED", "LAG", "LAG-TIME", "LAST-CONTACT"], rows)
+}
+
+fn show_partitions(topics: &BTreeMap<String, MirroredTopic>) -> io::Result<()> {
+    let rows = topics.iter().flat_map(|(name, topic)| {
+        topic.partitions.iter().map(move |(index, it)| {
+            let [records, time, contact] = lag_cells(it.lag(), topic.follows_source());
+            let state = if it.failure.is_some() { "failed" } else { topic.state_name() };
+            let [copied, source] = [it.mirrored_end, it.source_end].map(or_unknown);
+            [format!("{name}-{index}"), state.to_owned(), copied, source, records, time, contact]
+        })
+    });
+    show_table(["PARTITION", "STATE", "MIRRORED-END", "SOURCE-END", "LAG", "LAG-TIME", "LAST-CONTACT"], rows)
+}
+
+fn lag_cells(lag: MirrorLag, follows_source: bool) -> [String; 3] {
+    if !follows_source {
+        return [NONE; 3].map(str::to_owned);
+    }
+    [or_unknown(lag.records), or_unknown(lag.time.map(rounded_time)), ago(lag.contact_age)]
+}
+
+fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
+    if let Some(problem) = &mirror.source_problem {
+        say(format!("error: {problem}"))?;
+    }
+    for (topic, index, failure) in mirror.failures() {
+        say(format!("error: {topic}-{index} has failed ({}). {}", failure.cause_name(), failure.message))?;
+        say(format!("  {}", failure.remedy()))?;
+    }
+    // A source that is down gives all partitions the same problem.
+    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    for (topic, index, partition) in mirror.partitions().filter(|(topic, ..)| mirror.topics[*topic].follows_source()) {
+        let silence = partition.leader_epoch.is_none().then_some("No leader has answered.");
+        if let Some(problem) = partition.problem.as_deref().or(silence) {
+            problems.entry(problem).or_default().push(format!("{topic}-{index}"));
+        }
+    }
+    problems.iter().try_for_each(|(problem, partitions)| say(format!("warning: {}: {problem}", named(partitions))))?;
+    for (name, topic) in &mirror.topics {
+        if let Some(count @ 1..) = topic.uncopied_records {
+            say(format!("warning: {name} is stopped, and lacks {} of the source.", counted(count, "record")))?;
+        }
+    }
+    show_findings(&mirror.findings)
+}
+
+/// Prints findings with the errors last, where a terminal still shows them.
+pub(super) fn show_findings(findings: &[MirrorRemark]) -> io::Result<()> {
+    let mut findings: Vec<_> = findings.iter().collect();
+    findings.sort_by_key(|it| it.severity);
+    findings.iter().try_for_each(|it| say(format!("{}: {}", it.severity.name(), it.message)))
+}
+
+/// Prints a table, unless it has no rows.
+pub(super) fn show_table<const COLUMNS: usize>(
+    header: [&str; COLUMNS],
+    rows: impl IntoIterator<Item = [String; COLUMNS]>,
+) -> io::Result<()> {
+    let mut table = vec![header.map(str::to_owned).to_vec()];
+    table.extend(rows.into_iter().map(|row| row.map(plain).to_vec()));
+    if table.len() > 1 { io::stdout().write_all(aligned(&table).as_bytes()) } else { Ok(()) }
+}

@@ -1,0 +1,76 @@
+//! The verbs that only change a state: `pause`, `resume`, `delete`, `read-only` and `writable`.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dohle_client::Admin;
+use dohle_client::admin::Execution;
+use dohle_client::admin::mirrors::{MirrorOperation, TopicSelection};
+use dohle_config::NamePatterns;
+
+use super::creation::raise_version;
+use super::options::Selection;
+use super::{Wait, plain, report, require, require_matches, say, whole};
+use crate::tool::{Ended, Failure};
+
+/// How long a broker may take to show a change. One that has died is fenced by then.
+const PROPAGATION_MAX: Duration = Duration::from_secs(30);
+
+/// Pauses or resumes. `done` is the word for the result.
+pub(super) async fn change(admin: &Admin, selection: &Selection, operation: MirrorOperation, done: &str) -> Ended {
+    let topics = selection.requested(&selection.describe(admin).await?.topics);
+    let mut results = admin.change_mirror(&selection.mirror, operation, topics.as_ref()).await?;
+    if topics.is_none() {
+        say(format!("{done} the mirror {}.", selection.mirror))?;
+        results.retain(|_, result| result.is_err());
+    }
+    report(&results, done)
+}
+
+pub(super) async fn delete(admin: &Admin, name: &str) -> Ended {
+    require(admin, name).await?;
+    admin.change_mirror(name, MirrorOperation::Delete, None).await?;
+    say(format!("Deleted the mirror {name}. What it has copied stays."))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) async fn make_read_only(admin: &Admin, patterns: &NamePatterns) -> Ended {
+    // On Apache Kafka, this fails with a better explanation than the unknown feature would.
+    admin.describe_mirrors(None).await?;
+    let mut topics = admin.list_topics().await?;
+    topics.retain(|name, topic| !topic.is_internal && patterns.matches(name));
+    require_matches(patterns, topics.keys(), "topic")?;
+    raise_version(admin, Execution::Apply).await?;
+    change_access(admin, MirrorOperation::MakeReadOnly, &whole(topics.keys())).await
+}
+
+pub(super) async fn make_writable(admin: &Admin, patterns: &NamePatterns) -> Ended {
+    let mut topics = admin.describe_mirrors(None).await?.read_only_topics;
+    topics.retain(|name| patterns.matches(name));
+    require_matches(patterns, topics.iter(), "topic that was made read-only")?;
+    change_access(admin, MirrorOperation::MakeWritable, &whole(&topics)).await
+}
+
+/// Waits for all brokers, because a leader goes on acknowledging records until it knows of the change.
+async fn change_access(admin: &Admin, operation: MirrorOperation, topics: &TopicSelection) -> Ended {
+    let is_read_only = operation == MirrorOperation::MakeReadOnly;
+    let results = admin.change_mirror("", operation, Some(topics)).await?;
+    let is_behind = |known: &BTreeSet<String>| {
+        results.iter().any(|(name, result)| result.is_ok() && known.contains(name) != is_read_only)
+    };
+    let mut wait = Wait::new(PROPAGATION_MAX);
+    loop {
+        let behind = admin.list_read_only_topics().await.map(|all| all.into_iter().find(|(_, known)| is_behind(known)));
+        let reason = match behind {
+            Ok(None) => return report(&results, if is_read_only { "Read-only" } else { "Writable" }),
+            Ok(Some((broker, _))) => format!("Broker {broker} does not know of the change yet."),
+            Err(error) => plain(error.message()),
+        };
+        if !wait.goes_on(std::slice::from_ref(&reason)).await {
+            return Err(Failure::text(format!(
+                "The change is stored, but not all brokers have confirmed it. {reason}"
+            )));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The verb `stop`: a planned cut-over, or with `--force` a failover.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dohle_client::Admin;
+use dohle_client::admin::counted;
+use dohle_client::admin::mirrors::{CutOver, MirrorDescription, MirrorOperation, MirrorState, MirroredTopic};
+use tokio::time::Instant;
+
+use super::description::show_table;
+use super::options::{Selection, StopOptions};
+use super::{Wait, ago, named, or_unknown, report, require, say, tell};
+use crate::tool::{Ended, Failure};
+
+/// The time of the first attempt, besides the quiet time. Obstacles are only known once an attempt has ended.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(10);
+
+pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
+    let (selection, timeout) = (&options.selection, Duration::from_secs(options.timeout.into()));
+    let mut before = selection.describe(admin).await?;
+    let mut awaited: BTreeSet<String> = before.topics.keys().cloned().collect();
+    let mut status = ExitCode::SUCCESS;
+    if !keep_running_topics(selection, &mut before) {
+        say("The stop had begun before this command.")?;
+    } else if options.force {
+        let topics = selection.requested(&before.topics);
+        let mut refused = admin.change_mirror(&before.name, MirrorOperation::ForceStop, topics.as_ref()).await?;
+        awaited.extend(refused.keys().cloned());
+        refused.retain(|_, result| result.is_err());
+        status = report(&refused, "Stopping")?;
+        awaited.retain(|name| !refused.contains_key(name));
+        // Leaders forget this when they change, so it must not wait for the end of the stop.
+        show_possible_loss(&before)?;
+    } else {
+        awaited.extend(cut_over(admin, options, Wait::new(timeout)).await?);
+    }
+    let after = wait_until_stopped(admin, &before.name, &awaited, Wait::new(timeout)).await?;
+    let hidden: Vec<_> = awaited.iter().filter(|name| !after.topics.contains_key(*name)).collect();
+    if !hidden.is_empty() {
+        tell(format!("Without Describe on these topics, their state and their losses are unknown: {}", named(hidden)));
+        status = ExitCode::FAILURE;
+    }
+    if options.force && !after.topics.is_empty() {
+        show_aborted(&before, &after)?;
+    }
+    if selection.topics.is_none() && status == ExitCode::SUCCESS {
+        say(format!("Stopped the mirror {}.", after.name))?;
+    }
+    if !after.topics.is_empty() {
+        say(format!("These topics now admit producers: {}", named(after.topics.keys())))?;
+    }
+    Ok(status)
+}
+
+/// Leaves out the topics whose stop has begun, and returns whether anything remains to be stopped.
+fn keep_running_topics(selection: &Selection, mirror: &mut MirrorDescription) -> bool {
+    mirror.topics.retain(|_, topic| topic.follows_source());
+    !mirror.topics.is_empty() || (selection.topics.is_none() && mirror.state != Some(MirrorState::Stopped))
+}
+
+/// Makes attempts until the stop has begun. Returns the topics that the coordinator has named.
+async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Result<Vec<String>, Failure> {
+    let shortest = ATTEMPT_TIME_MIN + Duration::from_secs(options.quiet_time.into());
+    let (mut time, mut result) = (shortest, "Nothing was changed.");
+    loop {
+        let started_at = Instant::now();
+        let obstacles = match attempt(admin, options, time).await {
+            Ok(None) => {
+                say("The stop has begun, by an attempt whose answer was lost, or by another command.")?;
+                return Ok(Vec::new());
+            }
+            Ok(Some(CutOver::Stopping(topics))) => {
+                say(format!("All records and offsets of {} are copied.", counted(topics.len(), "topic")))?;
+                return Ok(topics);
+            }
+            Ok(Some(CutOver::Obstructed(obstacles))) => obstacles,
+            Err(Failure::Client(error)) if error.is_temporary() => {
+                result = "An attempt without an answer may have begun the stop: see `dohle mirror describe`.";
+                vec![error.message()]
+            }
+            Err(failure) => return Err(failure),
+        };
+        // Each attempt begins anew, so one that has used up its time needs a longer successor.
+        time = (started_at.elapsed() * 2).min(wait.deadline.saturating_duration_since(Instant::now())).max(shortest);
+        if !wait.goes_on(&obstacles).await {
+            obstacles.iter().for_each(|obstacle| tell(format!("error: {obstacle}")));
+            return Err(Failure::text(format!("No cut-over was possible within {} s. {result}", options.timeout)));
+        }
+    }
+}
+
+/// `None` if nothing is left to stop.
+async fn attempt(admin: &Admin, options: &StopOptions, time: Duration) -> Result<Option<CutOver>, Failure> {
+    let mut mirror = options.selection.describe(admin).await?;
+    if !keep_running_topics(&options.selection, &mut mirror) {
+        return Ok(None);
+    }
+    let topics = options.selection.requested(&mirror.topics).map(|topics| Vec::from_iter(topics.into_keys()));
+    let quiet = Duration::from_secs(options.quiet_time.into());
+    Ok(Some(admin.cut_over_mirror(&mirror, topics.as_deref(), quiet, time).await?))
+}
+
+/// Returns the mirror with these topics.
+async fn wait_until_stopped(
+    admin: &Admin,
+    name: &str,
+    topics: &BTreeSet<String>,
+    mut wait: Wait,
+) -> Result<MirrorDescription, Failure> {
+    loop {
+        let reasons = match require(admin, name).await {
+            Ok(mut mirror) => {
+                mirror.topics.retain(|name, _| topics.contains(name));
+                match unfinished(&mirror) {
+                    reasons if reasons.is_empty() => return Ok(mirror),
+                    reasons => reasons,
+                }
+            }
+            Err(Failure::Client(error)) if error.is_temporary() => vec![error.message()],
+            Err(failure) => return Err(failure),
+        };
+        if !wait.goes_on(&reasons).await {
+            reasons.iter().for_each(|reason| tell(format!("error: {reason}")));
+            return Err(Failure::text(
+                "The stop has begun, and ends by itself once all partitions have a leader and enough in-sync replicas. \
+                 Repeat the command to wait for that.",
+            ));
+        }
+    }
+}
+
+fn unfinished(mirror: &MirrorDescription) -> Vec<String> {
+    let open = mirror.topics.iter().filter(|(_, topic)| topic.state != Some(MirrorState::Stopped) || !topic.is_settled);
+    let reasons = open.map(|(name, topic)| match topic.partitions.iter().find(|(_, it)| it.leader_epoch.is_none()) {
+        Some((index, _)) => format!("No leader of {name}-{index} answers."),
+        None => format!("{name} is still stopping."),
+    });
+    reasons.collect()
+}
+
+fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
+    say("Stopping without the source. The last known lag is missing, and so are records from after the last contact.")?;
+    let lags = mirror.topics.iter().map(|(name, topic)| (name.clone(), topic.lag()));
+    let rows = lags.map(|(name, lag)| [name, or_unknown(lag.records), ago(lag.contact_age)]);
+    show_table(["TOPIC", "LAST-KNOWN-LAG", "LAST-CONTACT"], rows)?;
+    for (topic, index, failure) in mirror.failures() {
+        say(format!("warning: {topic}-{index} had failed before. {}", failure.message))?;
+    }
+    say(format!("Offsets last copied: {}. Groups repeat what they have read since.", ago(mirror.offsets_age)))?;
+    let is_left_out = |topic: &MirroredTopic| {
+        topic.state == Some(MirrorState::Paused) || topic.partitions.values().any(|it| it.failure.is_some())
+    };
+    if mirror.topics.values().any(is_left_out) {
+        say(
+            "Offsets have not waited for paused or failed partitions, so their missing records may not be made again.",
+        )?;
+    }
+    say(format!("Topics last copied: {}. Newer topics and partitions are missing.", ago(mirror.metadata_age)))
+}
+
+fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Result<()> {
+    let (mut aborted, mut unknown) = (Vec::new(), Vec::new());
+    for (topic, index, partition) in after.partitions() {
+        let earlier = before.topics.get(topic).and_then(|it| it.partitions.get(&index));
+        // Only the leader that has aborted them knows their number.
+        if partition.aborted_transactions > 0 {
+            aborted.push(format!("{} in {topic}-{index}", partition.aborted_transactions));
+        } else if earlier.is_none_or(|it| it.has_open_transaction || it.leader_epoch.is_none()) {
+            unknown.push(format!("unknown in {topic}-{index}"));
+        }
+    }
+    aborted.append(&mut unknown);
+    say(format!("Aborted transactions: {}", if aborted.is_empty() { "none".to_owned() } else { named(aborted) }))?;
+    // That is also so if none was open, because a partition may lack the whole of its part.
+    say("A last transaction may be committed in only some partitions. Kafka Streams must rebuild its local state.")
+}

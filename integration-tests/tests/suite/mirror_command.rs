@@ -1,0 +1,192 @@
+//! `dohle mirror` between two nodes: what it refuses, and what `verify` finds. The guides run its ordinary uses.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use dohle_integration_tests::broker::{Broker, BrokerOptions, binary};
+use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::process::Running;
+use dohle_integration_tests::waiting::{PATIENCE, wait_for};
+use libtest_mimic::{Completion, Trial};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::stage::trial_with_brokers;
+
+const VERIFY: &str = "mirror verify --mirror main";
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let trial = |name: &str, body: fn(&mut Pair) -> Result<()>| {
+        trial_with_brokers(format!("mirror_command::{name}"), move || {
+            body(&mut Pair::start()?).map(|()| Completion::Completed)
+        })
+    };
+    vec![
+        trial("wrong_settings_change_nothing_and_show_no_secret", wrong_settings),
+        trial("verify_finds_lag_other_offsets_and_a_changed_byte", differences),
+        trial("verify_accepts_compaction_but_not_a_missed_tombstone", compaction),
+        trial("records_are_given_up_only_on_request", giving_up),
+    ]
+}
+
+fn start(broker: &Broker, line: &str) -> Result<Running> {
+    let mut command = Command::new(binary()?);
+    command.args(line.split(' ')).args(["--bootstrap-server", &broker.bootstrap()]);
+    Running::start(line, command)
+}
+
+/// Runs a command that must end with this status and print these words. Returns all that it has printed.
+fn run(broker: &Broker, line: &str, status: i32, words: &str) -> Result<String> {
+    let finished = start(broker, line)?.finish(PATIENCE)?;
+    let text = finished.text().split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(
+        finished.status.code() == Some(status) && text.contains(words),
+        "{line}: no {status}, {words:?}: {finished:?}"
+    );
+    Ok(text)
+}
+
+struct Pair {
+    source: Broker,
+    /// It never compacts.
+    copy: Broker,
+}
+
+impl Pair {
+    fn start() -> Result<Self> {
+        let start = |setting| Broker::start(BrokerOptions::with(&["offsets.topic.num.partitions=1", setting]));
+        Ok(Self { source: start("log.cleaner.backoff.ms=20")?, copy: start("log.cleaner.enable=false")? })
+    }
+
+    /// Mirrors the topic `orders` with three records.
+    fn create(&self, topic_options: &str) -> Result<()> {
+        run(&self.source, &format!("kafka-topics --create --topic orders{topic_options}"), 0, "")?;
+        self.produce("a\t1\nb\t1\nc\t1\n")?;
+        let settings =
+            "--config mirror.offsets.sync.interval.ms=100 --config mirror.delete.retention.check.enable=false";
+        let line = format!("mirror create --mirror main --source {} {settings}", self.source.bootstrap());
+        run(&self.copy, &line, 0, "It copies 1 topic.")?;
+        run(&self.copy, VERIFY, 0, "Compared 3 offsets in 1 partition").map(drop)
+    }
+
+    /// Sends lines of a key, a tab and a value, which is `-` for a tombstone.
+    fn produce(&self, lines: &str) -> Result<()> {
+        let line =
+            "kafka-console-producer --topic orders --reader-property parse.key=true --reader-property null.marker=-";
+        let mut producer = start(&self.source, line)?;
+        producer.write(lines)?;
+        producer.succeed(PATIENCE).map(drop)
+    }
+}
+
+fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
+    let create = format!("mirror create --mirror main --source {}", source.bootstrap());
+    let file = source.data().with_file_name("main.properties");
+    let with_file = format!("{create} --mirror-config {}", file.display());
+    fs::write(&file, "security.protocol=SSL\nssl.key.password=hunter2\n")?;
+    ensure!(!run(copy, &with_file, 1, "ssl.key.password")?.contains("hunter2"));
+    run(copy, &format!("{create} --config topic.include=a"), 1, "topic.include")?;
+    run(copy, &format!("{create} --topics a --config topics.include=b"), 1, "twice")?;
+    run(copy, &format!("{create} --force"), 1, "--force")?;
+    run(source, &create, 1, "Nothing was changed.")?;
+    run(copy, "mirror pause --mirror main", 1, "no mirror main")?;
+
+    run(source, "kafka-topics --create --topic orders", 0, "")?;
+    fs::write(&file, "\u{feff}# saved on Windows\r\ntopics.include = orders \r\nclient.id=copy")?;
+    run(copy, &with_file, 0, "Raised dohle.version to 2.")?;
+    run(copy, &create, 1, "exists already")?;
+    run(copy, "mirror pause --mirror main --topics orders,odrers", 1, "matches odrers")?;
+    run(copy, "mirror delete --mirror main", 1, "not stopped")?;
+    run(copy, "mirror alter --mirror main --groups billing --delete-config client.id", 0, "")?;
+    run(source, "mirror read-only --topics orders", 0, "Read-only: orders")?;
+    run(source, "mirror writable --topics .*", 0, "Writable: orders")?;
+    let described: Value = serde_json::from_str(&run(copy, "mirror describe --json", 0, "")?)?;
+    let mirror = &described["mirrors"][0];
+    let settings =
+        json!({ "bootstrap.servers": source.bootstrap(), "topics.include": "orders", "groups.include": "billing" });
+    ensure!(mirror["settings"] == settings && mirror["topics"][0]["state"] == "mirroring", "{mirror}");
+    Ok(())
+}
+
+fn differences(pair: &mut Pair) -> Result<()> {
+    let Pair { source, copy } = &*pair;
+    let commit = |broker, offset| {
+        let line = format!("kafka-consumer-groups --group billing --topic orders --reset-offsets --to-offset {offset}");
+        run(broker, &format!("{line} --execute"), 0, "NEW-OFFSET")
+    };
+    pair.create("")?;
+    commit(source, 2)?;
+    run(copy, VERIFY, 0, "and 1 group")?;
+    run(copy, &format!("{VERIFY} --source {}", copy.bootstrap()), 1, "leads to the cluster")?;
+
+    run(copy, "mirror pause --mirror main", 0, "Paused")?;
+    pair.produce("d\t1\n")?;
+    run(copy, VERIFY, 3, "incomplete: orders-0: The offsets 3 to 3 are not copied yet.")?;
+    commit(source, 1)?;
+    run(copy, VERIFY, 1, "difference: group billing: Its offset in orders-0 is 1 at the source, and 2 here.")?;
+    run(source, "kafka-topics --alter --topic orders --partitions 2", 0, "")?;
+    run(copy, VERIFY, 1, "difference: orders: The mirror lacks 1 partition.")?;
+    run(copy, "mirror resume --mirror main", 0, "Resumed")?;
+    run(copy, VERIFY, 0, "The mirror equals its source.")?;
+
+    let segment = fs::File::options().write(true).open(copy.data().join("orders-0/00000000000000000000.log"))?;
+    segment.write_all_at(b"9", segment.metadata()?.len() - 2)?;
+    run(copy, VERIFY, 1, "difference: orders-0: The batches at offset 3 differ.").map(drop)
+}
+
+fn compaction(pair: &mut Pair) -> Result<()> {
+    let settings = ["cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0", "delete.retention.ms=0"];
+    pair.create(&settings.map(|setting| format!(" --config {setting}")).concat())?;
+    let observer = Observer::new(&pair.source.bootstrap())?;
+    let compact_until = |key: &str, count: usize| {
+        wait_for("compaction at the source", PATIENCE, || {
+            pair.produce("filler\t1\n").ok()?;
+            let records = observer.payloads("orders").ok()?;
+            (records.iter().filter(|it| it.key.as_deref() == Some(key)).count() == count).then_some(())
+        })
+    };
+    pair.produce("a\t2\n")?;
+    compact_until("a", 1)?;
+    run(&pair.copy, VERIFY, 0, "compared by record and key")?;
+
+    run(&pair.copy, "mirror pause --mirror main", 0, "")?;
+    pair.produce("b\t-\n")?;
+    compact_until("b", 0)?;
+    run(&pair.copy, "mirror resume --mirror main", 0, "")?;
+    run(&pair.copy, VERIFY, 1, "The record at offset 1 is the current one of its key only in the mirror.").map(drop)
+}
+
+fn giving_up(pair: &mut Pair) -> Result<()> {
+    let copy = &pair.copy;
+    pair.create("")?;
+    wait_for("the first copy", PATIENCE, || run(copy, "mirror describe --json", 0, "\"has_caught_up\": true").ok())?;
+    run(copy, "mirror pause --mirror main", 0, "")?;
+    pair.produce("d\t1\ne\t1\n")?;
+    pair.produce("f\t1\n")?;
+    let file = copy.data().with_file_name("offsets.json");
+    fs::write(&file, r#"{"version":1,"partitions":[{"topic":"orders","partition":0,"offset":5}]}"#)?;
+    run(&pair.source, &format!("kafka-delete-records --offset-json-file {}", file.display()), 0, "")?;
+    run(copy, "mirror resume --mirror main", 0, "")?;
+    wait_for("the failure", PATIENCE, || run(copy, "mirror describe", 0, "orders-0 has failed (overtaken)").ok())?;
+
+    let stopping = start(copy, "mirror stop --mirror main --quiet-time 0")?;
+    run(copy, "mirror stop --mirror main --quiet-time 0 --timeout 1", 1, "Nothing was changed.")?;
+    stopping.wait_for_error(&["Waiting", "orders"], PATIENCE)?;
+    stopping.signal(Signal::INT);
+    ensure!(stopping.finish(PATIENCE)?.status.code() == Some(130));
+    run(copy, "mirror recover --mirror main", 1, "orders-0 overtaken 0 to 2 3 to 4 5")?;
+    run(copy, "kafka-get-offsets --topic orders --time earliest", 0, "orders:0:0")?;
+    run(copy, "mirror recover --mirror main --truncate", 0, "Recovering: orders")?;
+    run(copy, VERIFY, 0, "Compared 1 offset")?;
+
+    pair.source.kill();
+    run(copy, "mirror stop --mirror main --topics orders --force", 0, "now admit producers: orders")?;
+    let mut dump = Command::new(binary()?);
+    dump.args(["kafka-dump-log", "--deep-iteration", "--files"])
+        .arg(copy.data().join("orders-0/00000000000000000005.log"));
+    let dumped = Running::start("kafka-dump-log", dump)?.succeed(PATIENCE)?.text();
+    ensure!(dumped.contains("controlType: PRODUCER_RESET"), "{dumped}");
+    Ok(())
+}
