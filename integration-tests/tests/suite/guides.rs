@@ -31,12 +31,15 @@ type Guide = (&'static str, Option<&'static str>);
 const QUICK_START: Guide = ("README.md", Some("Quick start"));
 
 /// Each test follows its guides one after the other in the same folder.
-const TESTS: [(&str, &[Guide]); 8] = [
+const TESTS: [(&str, &[Guide]); 11] = [
     ("quick_start", &[QUICK_START]),
     ("quick_start_of_the_manual", &[("docs/README.md", Some("Quick start"))]),
     ("one_node_becomes_three", &[QUICK_START, ("docs/guides/one-node-to-three.md", None)]),
     ("disaster_recovery", &[("docs/disaster-recovery.md", None)]),
     ("tiered_storage", &[("docs/guides/tiered-storage.md", None)]),
+    ("mirror_trial", &[("docs/guides/mirror-trial.md", None)]),
+    ("mirror_cut_over", &[("docs/guides/mirror-cut-over.md", None)]),
+    ("mirror_failover", &[("docs/guides/mirror-failover.md", None)]),
     ("queues", &[("docs/queues.md", None)]),
     ("secured_cluster", &[("docs/guides/secured-cluster.md", None)]),
     ("security", &[("docs/security.md", None)]),
