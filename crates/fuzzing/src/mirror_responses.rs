@@ -31,7 +31,9 @@ pub fn run(data: &[u8]) {
 fn accept(records: &[u8], mut end: i64) {
     let (size_bytes, obstacle) = inspect_batches(records, Offset(end), LeaderEpoch(BASE_EPOCH));
     let (mut accepted, rest) = records.split_at(size_bytes);
-    assert!(obstacle.is_some() || matches!(BatchHeader::decode_complete(rest), Ok(None)), "a batch is passed over");
+    // Later batches may be left to the next fetch, but the first one is taken or has an obstacle.
+    let is_incomplete = matches!(BatchHeader::decode_complete(rest), Ok(None));
+    assert!(size_bytes > 0 || obstacle.is_some() || is_incomplete, "the mirror would stand still without a reason");
     let mut base_min = 0;
     while !accepted.is_empty() {
         let header = BatchHeader::decode(accepted).expect("accepted batches are whole");
