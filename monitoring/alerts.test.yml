@@ -406,6 +406,21 @@ tests:
             exp_annotations:
               summary: "The offsets that main has copied are at least 400 s old: groups would repeat that work after a failover"
 
+  - name: MirrorMetadataOld
+    interval: 1m
+    input_series:
+      - series: dohle_mirror_metadata_age_seconds{job="kafka",instance="a",mirror="main"}
+        values: 900 1000x6 0
+    alert_rule_test:
+      - { alertname: MirrorMetadataOld, eval_time: 5m }
+      - { alertname: MirrorMetadataOld, eval_time: 8m }
+      - alertname: MirrorMetadataOld
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, mirror: main }
+            exp_annotations:
+              summary: "The mirror main has not copied new topics, settings and ACLs for at least 1000 s"
+
   - name: MirrorIncomplete
     interval: 1m
     input_series:

@@ -131,6 +131,11 @@ groups:
         for: 5m
         annotations:
           summary: "The offsets that {{ $labels.mirror }} has copied are at least {{ $value }} s old: groups would repeat that work after a failover"
+      - alert: MirrorMetadataOld
+        expr: max by (job, mirror) (dohle_mirror_metadata_age_seconds) > 900
+        for: 5m
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} has not copied new topics, settings and ACLs for at least {{ $value }} s"
       - alert: MirrorIncomplete
         expr: max by (job, mirror) (dohle_mirror_errors) > 0
         for: 5m

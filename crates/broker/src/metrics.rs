@@ -330,6 +330,8 @@ metrics! {
         "The partitions led by this broker that copy nothing until an operator decides.";
     MIRROR_OFFSETS_AGE = Gauge "dohle_mirror_offsets_age_seconds" ["mirror"],
         "The age of the groups' copied offsets. Until a new coordinator has copied any, the time since it took over.";
+    MIRROR_METADATA_AGE = Gauge "dohle_mirror_metadata_age_seconds" ["mirror"],
+        "The same for the copied topics, settings, ACLs and quotas.";
     MIRROR_SOURCE_FAILING = Gauge "dohle_mirror_source_failing" ["mirror"],
         "1 if the coordinator's last attempt to use the source has failed.";
     MIRROR_ERRORS = Gauge "dohle_mirror_errors" ["mirror"],

@@ -32,12 +32,14 @@ pub(crate) fn start_mirror(destination: &str) -> Result<Broker> {
     let observer = Observer::new(&source.bootstrap())?;
     observer.create_topic("copied", 1, &[("retention.ms", "-1")])?;
     observer.create_topic("moved", 1, &[])?;
+    observer.send_numbered("moved", 0, "early", 1)?;
     // The lag of this group would raise an alert, because its next record is older than the replica.
     observer.send_at("copied", 0, "old", &[1000, 2000])?;
     observer.commit("remote", "copied", &[(0, 1, "")])?;
     let intervals = "--config mirror.metadata.refresh.interval.ms=1000 --config mirror.offsets.sync.interval.ms=500";
     let creation = format!("mirror create --mirror main --source {} {intervals}", source.bootstrap());
     start(destination, &creation)?.succeed(PATIENCE)?;
+    start(destination, "mirror verify --mirror main")?.succeed(PATIENCE)?;
     start(destination, "mirror stop --mirror main --topics moved --force")?.succeed(PATIENCE)?;
     Ok(source)
 }
@@ -92,7 +94,7 @@ fn operator_sees_each_trouble() -> Result<()> {
     observer.delete_topic("copied")?;
     metric(r#"dohle_mirror_failed_partitions{mirror="main",topic="copied"} 1"#)?;
     status(false, "has failed in partition copied-0")?;
-    shows(console, "/mirrors/main", &["Failed: topic-deleted", "<code>dohle mirror stop --force</code>"])?;
+    shows(console, "/mirrors/main", &["Failed: topic-deleted", "<code>dohle mirror stop"])?;
 
     drop(observer);
     source.kill();

@@ -67,6 +67,7 @@ fn of_coordinator(values: &mut Values, described: &DescribeMirrorsResponse) {
     };
     by_mirror(&MIRROR_SOURCE_FAILING, |it| Some(it.source_problem.is_some().number()));
     by_mirror(&MIRROR_OFFSETS_AGE, |it| time(it.offsets_age_ms).or(time(it.coordinating_ms)).map(Number::number));
+    by_mirror(&MIRROR_METADATA_AGE, |it| time(it.metadata_age_ms).or(time(it.coordinating_ms)).map(Number::number));
     by_mirror(&MIRROR_ERRORS, |it| {
         Some(it.findings.iter().filter(|it| it.severity == MirrorSeverity::Error.code()).count().number())
     });

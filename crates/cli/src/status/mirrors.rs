@@ -118,6 +118,7 @@ pub(super) mod tests {
     fn every_trouble_fails_the_command() {
         check(|it, _| it.offsets_age_ms = -1, 1, "offsets of at least the last 10 min");
         check(|it, _| it.offsets_age_ms = 360_000, 1, "offsets of at least the last 6 min");
+        check(|it, _| it.coordinating_ms = 960_000, 1, "and ACLs for at least 16 min");
         check(|it, _| it.findings.push(DescribedFinding { severity: 3, ..Default::default() }), 1, "has an error");
         check(|_, topic| topic.partitions[1].lag_ms = 360_000, 1, "is 6 min behind in topic orders");
         check(|_, topic| topic.state = MirrorState::Stopping.code(), 1, "has not finished the stop of topic orders");

@@ -18,6 +18,8 @@ use crate::errors::ClientError;
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(30);
 /// Records and offsets may be so far behind. The alert rules have the same limit.
 const LAG_MAX: Duration = Duration::from_mins(5);
+/// The same for topics, settings, ACLs and quotas.
+const METADATA_AGE_MAX: Duration = Duration::from_mins(15);
 /// A stop that takes longer hangs.
 const STOP_MAX_MS: i64 = 60_000;
 
@@ -50,6 +52,8 @@ pub enum MirrorTrouble {
     Behind(Vec<String>, Duration),
     /// The copied offsets have at least this age.
     OffsetsOld(Duration),
+    /// The copied topics, settings, ACLs and quotas have at least this age.
+    MetadataOld(Duration),
     /// The mirror coordinator has so many errors, of which this is the first.
     Incomplete(usize, String),
     /// These topics have been stopping for too long.
@@ -89,7 +93,9 @@ impl MirrorFinding {
                 "After a failover, groups would repeat their work since then. Offsets wait for the records, and for \
                  transactions that are open at the source."
             }
-            MirrorTrouble::Incomplete(..) => "`dohle mirror describe` lists all that is left out.",
+            MirrorTrouble::MetadataOld(_) | MirrorTrouble::Incomplete(..) => {
+                "`dohle mirror describe` lists all that is left out."
+            }
             MirrorTrouble::StopHangs(_) => {
                 "Producers are refused until each partition has a leader and enough in-sync replicas, and all brokers \
                  that are not fenced answer."
@@ -104,11 +110,11 @@ impl MirrorFinding {
     /// Whether it ends with another finding.
     #[must_use]
     pub fn results_from(&self, cause: &Self) -> bool {
-        use MirrorTrouble::{Behind, Incomplete, OffsetsOld, SourceUnusable, Stalled};
+        use MirrorTrouble::{Behind, Incomplete, MetadataOld, OffsetsOld, SourceUnusable, Stalled};
         self.mirror == cause.mirror
             && matches!(
                 (&cause.trouble, &self.trouble),
-                (SourceUnusable(_), Stalled(..) | Behind(..) | OffsetsOld(_) | Incomplete(..))
+                (SourceUnusable(_), Stalled(..) | Behind(..) | OffsetsOld(_) | MetadataOld(_) | Incomplete(..))
                     | (Stalled(..) | Behind(..), OffsetsOld(_))
             )
     }
@@ -129,6 +135,9 @@ impl fmt::Display for MirrorFinding {
             }
             MirrorTrouble::OffsetsOld(age) => {
                 format!("lacks the groups' offsets of at least the last {}", rounded_time(*age))
+            }
+            MirrorTrouble::MetadataOld(age) => {
+                format!("has not copied new topics, settings and ACLs for at least {}", rounded_time(*age))
             }
             MirrorTrouble::Incomplete(1, error) => format!("has an error: {error}"),
             MirrorTrouble::Incomplete(count, first) => format!("has {count} errors, such as: {first}"),
@@ -173,7 +182,9 @@ impl MirrorDescription {
         if self.is_active() {
             let source = self.source_problem.clone().map(MirrorTrouble::SourceUnusable);
             troubles.extend(
-                [source, self.stalled(), self.behind(), self.old_offsets(), self.errors()].into_iter().flatten(),
+                [source, self.stalled(), self.behind(), self.old_offsets(), self.old_metadata(), self.errors()]
+                    .into_iter()
+                    .flatten(),
             );
         }
         let hanging = self.topics_with(|topic| {
@@ -219,6 +230,13 @@ impl MirrorDescription {
         let has_begun = !self.is_catching_up() || self.topics.values().any(|topic| topic.has_caught_up);
         let age = self.offsets_age.or(self.coordinating_time);
         age.filter(|age| has_begun && *age > LAG_MAX).map(MirrorTrouble::OffsetsOld)
+    }
+
+    fn old_metadata(&self) -> Option<MirrorTrouble> {
+        self.metadata_age
+            .or(self.coordinating_time)
+            .filter(|age| *age > METADATA_AGE_MAX)
+            .map(MirrorTrouble::MetadataOld)
     }
 
     fn errors(&self) -> Option<MirrorTrouble> {
