@@ -33,6 +33,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(400);
 const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
 /// How often a partition looks whether its followers can take more.
 const HOLD_INTERVAL: Duration = Duration::from_millis(100);
+/// A source that only throttles for so long is reported. Kafka never returns a batch that exceeds its quota's window.
+const THROTTLED_MAX: Duration = Duration::from_secs(30);
 /// The memory for the fetches of all mirrors on a node without a memory limit.
 const FETCHES_BYTES: usize = 256 << 20;
 /// The last version of Fetch that names topics.
@@ -152,14 +154,21 @@ impl Lane {
                 tracing::warn!(mirror = self.shared.name, broker = %self.leader, %error, "cannot fetch from the source; retrying");
             }
             self.follow_assignment();
+            self.report(&error.to_string());
             for (key, partition) in &mut self.partitions {
-                partition.route.led.progress.lock().problem = Some(Problem::Transient(error.to_string()));
                 partition.cursor = None;
                 self.session.set_position(*key, None);
                 self.waiting.insert(*key, Instant::now());
             }
             self.shared.needs_leaders.notify_one();
             sleep(backoff(errors)).await;
+        }
+    }
+
+    /// Sets a problem of all partitions.
+    fn report(&self, problem: &str) {
+        for partition in self.partitions.values() {
+            partition.route.led.progress.lock().problem = Some(Problem::Transient(problem.to_owned()));
         }
     }
 
@@ -302,6 +311,9 @@ impl Lane {
                     partition.route.led.follow_start(&self.shared, source.start);
                 }
             }
+        }
+        if response.throttle_time_ms > 0 && now - self.swept_at >= THROTTLED_MAX {
+            self.report("The source throttles the mirror. Raise consumer_byte_rate for its user or client id.");
         }
         if !has_moved && now < sent_at + EMPTY_FETCH_MIN {
             sleep_until(sent_at + EMPTY_FETCH_MIN).await;
