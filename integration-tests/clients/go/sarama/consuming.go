@@ -118,6 +118,14 @@ func consumeOwnOffsets(play *driver.Play) error {
 	if err != nil {
 		return err
 	}
+	next := map[int32]int64{}
+	for _, partition := range partitions {
+		next[partition] = start
+	}
+	receive := func(message *sarama.ConsumerMessage) {
+		printReceived(message)
+		next[message.Partition] = message.Offset + 1
+	}
 	for _, part := range []string{"first", "second"} {
 		driver.Part(part)
 		consumer, err := sarama.NewConsumerFromClient(client)
@@ -125,11 +133,10 @@ func consumeOwnOffsets(play *driver.Play) error {
 			return err
 		}
 		for _, partition := range partitions {
-			if err := readPartition(consumer, play.Topic, partition, start, count, printReceived); err != nil {
+			if err := readPartition(consumer, play.Topic, partition, next[partition], count, receive); err != nil {
 				return err
 			}
 		}
-		start += int64(count)
 	}
 	for _, partition := range partitions {
 		questions := map[string]int64{"beginning": sarama.OffsetOldest, "end": sarama.OffsetNewest, "time": 1}
