@@ -66,7 +66,7 @@ MINUTES ?= 10
 .DEFAULT_GOAL := help
 # Both `setup` and `quick` may compile RocksDB.
 .NOTPARALLEL:
-.PHONY: help prerequisites setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum simulate-tiering lint verify fix conformance conformance-slice ledger \
+.PHONY: help prerequisites setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum simulate-tiering simulate-mirroring lint verify fix conformance conformance-slice ledger \
 	differential failover upgrade chart kubernetes endurance bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
@@ -126,6 +126,10 @@ simulate-tiering: setup ## Simulate tiered storage with a faulty bucket, unclean
 	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --test cluster -- \
 		--ignored --exact tiering::simulate --nocapture
 
+simulate-mirroring: setup ## Simulate a mirror between two faulty clusters, with stops and reversals (SEEDS, FROM, SEED)
+	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --test cluster -- \
+		--ignored --exact mirroring::simulate --nocapture
+
 .PHONY: equal-meaning
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)
 	SEED=$(or $(SEED),0) cargo test --locked --package dohle-fuzzing --test equal_meaning -- --ignored
@@ -183,6 +187,10 @@ upgrade: setup-clients quick ## Upgrade a cluster node by node from another buil
 .PHONY: journeys
 journeys: setup-clients quick ## Replace running Kafkas of 3.9 to 4.4 node by node under load, and go back (FILTER=kafka_3_9 selects by the start of the name)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" scripts/test journeys::$(FILTER) --include-ignored --test-threads 1
+
+.PHONY: mirrors
+mirrors: setup-clients quick ## Mirror running Kafkas of 2.3 to 4.4 under load, and 5,000 partitions (FILTER=kafka_2_3 selects by the start of the name)
+	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" scripts/test mirrors::$(FILTER) --include-ignored --test-threads 1
 
 chart: ## Lint the Helm chart, and install its examples into a Kubernetes API server (`scripts/kubernetes setup` gets the programs)
 	scripts/kubernetes chart

@@ -15,6 +15,8 @@ pub struct Batch {
     pub base_offset: i64,
     /// Its total size in bytes.
     pub size: usize,
+    /// The epoch of the leader that has appended it.
+    pub leader_epoch: i32,
     /// The compression codec of its records.
     pub codec: &'static str,
     /// The producer's id, -1 if the producer is not idempotent.
@@ -27,11 +29,39 @@ pub struct Batch {
     pub records: i32,
 }
 
+impl Batch {
+    /// Reads the header of a whole batch.
+    ///
+    /// # Errors
+    /// It is too short, or has an unknown codec.
+    pub fn parse(bytes: &[u8]) -> Result<Self> {
+        ensure!(bytes.len() >= HEADER_SIZE, "a batch has only {} bytes", bytes.len());
+        Ok(Self {
+            base_offset: i64::from_be_bytes(field(bytes, 0)?),
+            size: bytes.len(),
+            leader_epoch: i32::from_be_bytes(field(bytes, 12)?),
+            codec: codec(i16::from_be_bytes(field(bytes, 21)?))?,
+            producer_id: i64::from_be_bytes(field(bytes, 43)?),
+            producer_epoch: i16::from_be_bytes(field(bytes, 51)?),
+            base_sequence: i32::from_be_bytes(field(bytes, 53)?),
+            records: i32::from_be_bytes(field(bytes, 57)?),
+        })
+    }
+}
+
 /// The batches of all segments in a partition's folder, in order.
 ///
 /// # Errors
 /// The folder does not exist, or a segment ends within a batch.
 pub fn batches(folder: &Path) -> Result<Vec<Batch>> {
+    raw_batches(folder)?.iter().map(|bytes| Batch::parse(bytes)).collect()
+}
+
+/// The bytes of the same batches. They may also be messages of the formats 0 and 1.
+///
+/// # Errors
+/// Same as [`batches`].
+pub fn raw_batches(folder: &Path) -> Result<Vec<Vec<u8>>> {
     let listing = || format!("list {}", folder.display());
     let mut segments = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(listing)? {
@@ -46,18 +76,10 @@ pub fn batches(folder: &Path) -> Result<Vec<Batch>> {
         let bytes = std::fs::read(&segment).with_context(|| format!("read {}", segment.display()))?;
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
-            ensure!(rest.len() >= HEADER_SIZE, "{} ends within a header", segment.display());
+            ensure!(rest.len() >= OFFSET_AND_LENGTH_SIZE, "{} ends within a header", segment.display());
             let size = OFFSET_AND_LENGTH_SIZE + usize::try_from(i32::from_be_bytes(field(rest, 8)?))?;
             ensure!(size <= rest.len(), "{} ends within a batch", segment.display());
-            batches.push(Batch {
-                base_offset: i64::from_be_bytes(field(rest, 0)?),
-                size,
-                codec: codec(i16::from_be_bytes(field(rest, 21)?))?,
-                producer_id: i64::from_be_bytes(field(rest, 43)?),
-                producer_epoch: i16::from_be_bytes(field(rest, 51)?),
-                base_sequence: i32::from_be_bytes(field(rest, 53)?),
-                records: i32::from_be_bytes(field(rest, 57)?),
-            });
+            batches.push(rest[..size].to_vec());
             rest = &rest[size..];
         }
     }

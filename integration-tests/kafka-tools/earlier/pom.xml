@@ -7,12 +7,13 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
+    <kafka.scala>2.13</kafka.scala>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
-      <artifactId>kafka_2.13</artifactId>
+      <artifactId>kafka_${kafka.scala}</artifactId>
       <version>${kafka.version}</version>
     </dependency>
     <dependency>
@@ -21,6 +22,34 @@
       <version>1.7.36</version>
     </dependency>
   </dependencies>
+  <profiles>
+    <!-- This release is older than Scala 2.13, and its own ZooKeeper client cannot resolve addresses since Java 14. -->
+    <profile>
+      <id>kafka-2.3</id>
+      <activation>
+        <property>
+          <name>kafka.version</name>
+          <value>2.3.1</value>
+        </property>
+      </activation>
+      <properties>
+        <kafka.scala>2.12</kafka.scala>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.zookeeper</groupId>
+          <artifactId>zookeeper</artifactId>
+          <version>3.5.9</version>
+          <exclusions>
+            <exclusion>
+              <groupId>org.slf4j</groupId>
+              <artifactId>slf4j-log4j12</artifactId>
+            </exclusion>
+          </exclusions>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
   <build>
     <pluginManagement>
       <plugins>

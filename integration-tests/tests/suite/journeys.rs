@@ -25,6 +25,7 @@ use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::Trial;
 
 use self::cluster::{Cluster, Ending};
+pub(crate) use self::copier::retried;
 use self::security::{Entrance, secure};
 use crate::stage::{trial_with_brokers, with_tools};
 

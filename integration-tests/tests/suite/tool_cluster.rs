@@ -116,7 +116,8 @@ impl ToolCluster {
     }
 }
 
-fn start_zookeeper(version: &str, folder: &str, port: u16) -> Result<Running> {
+/// Starts the ZooKeeper that comes with this version of Kafka.
+pub(crate) fn start_zookeeper(version: &str, folder: &str, port: u16) -> Result<Running> {
     let file = format!("{folder}/zookeeper.properties");
     fs::write(&file, format!("clientPortAddress=127.0.0.1\nclientPort={port}\ndataDir={folder}/zookeeper\n"))?;
     let mut command = java(&[earlier_kafka_jars(version)?.join("*")]);

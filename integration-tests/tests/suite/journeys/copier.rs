@@ -144,7 +144,7 @@ impl Copier {
 }
 
 /// Repeats a call of the transactional producer if the library asks for that.
-fn retried(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
+pub(crate) fn retried(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
     let begun = Instant::now();
     loop {
         match call() {
