@@ -8,7 +8,7 @@ use dohle_client::admin::mirrors::{CheckPurpose, MirrorCheck, MirrorSettings, Mi
 use dohle_client::admin::{Execution, UpgradeType, counted, only, rounded_time};
 use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
 
-use super::description::show_findings;
+use super::description::{HIDDEN_TOPICS, show_findings};
 use super::options::Definition;
 use super::{Wait, find, or_unknown, plain, say, settings};
 use crate::tool::{Ended, Failure};
@@ -48,6 +48,9 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
         let has_error = mirror.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
         if is_complete && !has_error {
             say(format!("It copies {}. `dohle mirror describe` shows how far it is.", counted(created, "topic")))?;
+            if created < expected {
+                say(HIDDEN_TOPICS)?;
+            }
             return Ok(ExitCode::SUCCESS);
         }
         if is_complete || !wait.goes_on(std::slice::from_ref(&state)).await {

@@ -13,6 +13,7 @@ use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unk
 use crate::readable::aligned;
 use crate::tool::Ended;
 
+pub(super) const HIDDEN_TOPICS: &str = "note: Topics on which you lack the permission Describe are left out.";
 /// A cell whose value has no meaning after a stop.
 const NONE: &str = "-";
 
@@ -56,6 +57,9 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
     for mirror in mirrors.by_name.values() {
         show_heading(mirror)?;
         show(&mirror.topics)?;
+        if mirror.topics.is_empty() && options.topics.is_none() {
+            say(HIDDEN_TOPICS)?;
+        }
         show_problems(mirror)?;
         say("")?;
     }

@@ -43,7 +43,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         tell(format!("Without Describe on these topics, their state and their losses are unknown: {}", named(hidden)));
         status = ExitCode::FAILURE;
     }
-    if options.force && !after.topics.is_empty() {
+    if options.force && !before.topics.is_empty() {
         show_aborted(&before, &after)?;
     }
     if selection.topics.is_none() && status == ExitCode::SUCCESS {
@@ -143,8 +143,10 @@ fn unfinished(mirror: &MirrorDescription) -> Vec<String> {
 
 fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
     say("Stopping without the source. The last known lag is missing, and so are records from after the last contact.")?;
-    let lags = mirror.topics.iter().map(|(name, topic)| (name.clone(), topic.lag()));
-    let rows = lags.map(|(name, lag)| [name, or_unknown(lag.records), ago(lag.contact_age)]);
+    let rows = mirror.topics.iter().map(|(name, topic)| {
+        let lag = topic.partitions.values().try_fold(0_i64, |sum, it| Some(sum.saturating_add(it.last_known_lag()?)));
+        [name.clone(), or_unknown(lag.map(|lag| format!("at least {lag}"))), ago(topic.lag().contact_age)]
+    });
     show_table(["TOPIC", "LAST-KNOWN-LAG", "LAST-CONTACT"], rows)?;
     for (topic, index, failure) in mirror.failures() {
         say(format!("warning: {topic}-{index} had failed before. {}", failure.message))?;
@@ -168,7 +170,7 @@ fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Re
         // Only the leader that has aborted them knows their number.
         if partition.aborted_transactions > 0 {
             aborted.push(format!("{} in {topic}-{index}", partition.aborted_transactions));
-        } else if earlier.is_none_or(|it| it.has_open_transaction || it.leader_epoch.is_none()) {
+        } else if earlier.is_some_and(|it| it.has_open_transaction || it.leader_epoch.is_none()) {
             unknown.push(format!("unknown in {topic}-{index}"));
         }
     }

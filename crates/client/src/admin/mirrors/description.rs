@@ -292,11 +292,17 @@ impl MirroredPartition {
         }
     }
 
-    /// Its lag. That in records is unknown after a failure, because equal offsets may mean different records then.
+    /// The offsets that were missing when it last copied. After a failure, equal offsets may mean different records.
+    #[must_use]
+    pub fn last_known_lag(&self) -> Option<i64> {
+        let ends = self.source_end.zip(self.mirrored_end).filter(|_| self.failure.is_none());
+        ends.map(|(source, mirrored)| (source - mirrored).max(0))
+    }
+
+    /// Its lag. That in records is unknown during a problem, because only a fetch tells the end of the source.
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
-        let ends = self.source_end.zip(self.mirrored_end).filter(|_| self.failure.is_none());
-        let records = ends.map(|(source, mirrored)| (source - mirrored).max(0));
+        let records = self.last_known_lag().filter(|_| self.problem.is_none());
         MirrorLag { records, time: self.lag_time, contact_age: self.contact_age }
     }
 }

@@ -132,7 +132,9 @@ impl Verification<'_> {
             if state == Some(MirrorState::Stopped) { Note } else { Difference }
         };
         for (topic, indexes) in by_topic(originals.difference(copies)) {
-            self.observe(kind(&topic), &topic, format!("The mirror lacks {}.", counted(indexes.len(), "partition")));
+            // After a stop, nothing tells whether they are newer, or were hidden from the mirror.
+            let text = format!("The mirror lacks {}.", counted(indexes.len(), "partition"));
+            self.observe(kind(&topic).max(Omission), &topic, text);
         }
         // Others may have been created at the source after its partitions were listed.
         let was_known = |(topic, index): &&PartitionName| {
