@@ -45,17 +45,20 @@ pub(crate) struct Coordinator {
     source: Arc<SourceCluster>,
     /// The high watermarks that were read last, by any activity.
     newest_ends: ArcSwapOption<SourceEnds>,
-    known_groups: Mutex<KnownGroups>,
+    known_groups: Arc<Mutex<KnownGroups>>,
     /// Locked during a commit of offsets.
-    history: tokio::sync::Mutex<CommitHistory>,
+    history: Arc<tokio::sync::Mutex<CommitHistory>>,
     /// Locked while the metadata is copied.
     metadata_round: tokio::sync::Mutex<()>,
     new_partitions: Notify,
 }
 
 impl Coordinator {
-    pub(crate) fn new(local: Arc<LocalMirror>, source: Arc<SourceCluster>) -> Arc<Self> {
-        let (newest_ends, known_groups, history, metadata_round, new_partitions) = Default::default();
+    /// It knows the groups of its `predecessor` on this broker, so that it notices their deletion.
+    pub(crate) fn new(local: Arc<LocalMirror>, source: Arc<SourceCluster>, predecessor: Option<&Self>) -> Arc<Self> {
+        let (known_groups, history) =
+            predecessor.map(|it| (Arc::clone(&it.known_groups), Arc::clone(&it.history))).unwrap_or_default();
+        let (newest_ends, metadata_round, new_partitions) = Default::default();
         Arc::new(Self { local, source, newest_ends, known_groups, history, metadata_round, new_partitions })
     }
 

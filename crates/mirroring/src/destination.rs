@@ -34,7 +34,7 @@ pub trait Destination: Debug + Send + Sync {
     /// Commits the offsets of groups that this broker coordinates. Returns the groups for which that has failed.
     fn copy_offsets(&self, groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>>;
 
-    /// Moves offsets back to the new ends of partitions, if they were committed until a time in milliseconds since 1970.
+    /// Moves offsets back to the new ends of partitions, if they were committed by a time in milliseconds since 1970.
     fn on_truncated(&self, ends: Vec<(PartitionKey, Offset)>, at_ms: i64);
 
     /// Lets this broker remove expired offsets of topics for which all that the source has were just copied.

@@ -211,7 +211,7 @@ pub(crate) fn find_topic<'a>(image: &'a Image, mirror: &str, name: &str) -> Opti
     Some((topic, image.mirrors().topic(topic.id).filter(|mirrored| mirrored.mirror_name == mirror)?))
 }
 
-pub(crate) fn takes_new_topics(image: &Image, mirror: &str) -> bool {
+fn takes_new_topics(image: &Image, mirror: &str) -> bool {
     image.mirrors().get(mirror).is_some_and(|mirror| mirror.state == MirrorState::Mirroring)
 }
 

@@ -170,10 +170,14 @@ impl MirrorManager {
     }
 
     /// Handles CutOverMirror. Nothing has changed if the response has obstacles. After `REQUEST_TIMED_OUT`, the stop
-    /// may have begun.
-    pub async fn cut_over(&self, request: CutOverMirrorRequest) -> CutOverMirrorResponse {
+    /// may have begun. `called_off` ends the attempt, unless the controller has been asked already.
+    pub async fn cut_over(
+        &self,
+        request: CutOverMirrorRequest,
+        called_off: impl Future<Output = ()>,
+    ) -> CutOverMirrorResponse {
         match self.inspect(&request.name, |mirror| (mirror.coordinator.clone(), mirror.source.clone())) {
-            Some((Some(coordinator), _)) => coordinator.cut_over(&request).await,
+            Some((Some(coordinator), _)) => coordinator.cut_over(&request, called_off).await,
             Some((None, Err(problem))) => cut_over::refusal(ErrorCode::InvalidConfig, problem),
             None if self.broker.image.load().mirrors().get(&request.name).is_none() => {
                 cut_over::refusal(ErrorCode::ResourceNotFound, "There is no mirror of this name.".to_owned())
@@ -217,7 +221,12 @@ impl RunningMirror {
         let runtime = &self.local.broker.environment.data_runtime;
         self.tasks = JoinSet::new();
         self.tasks.spawn_on(rescuable(stops::complete(Arc::clone(&self.local))), runtime);
-        self.coordinator = self.source.clone().ok().map(|source| Coordinator::new(Arc::clone(&self.local), source));
+        let earlier = self.coordinator.take();
+        self.coordinator = self
+            .source
+            .clone()
+            .ok()
+            .map(|source| Coordinator::new(Arc::clone(&self.local), source, earlier.as_deref()));
         if let Some(coordinator) = &self.coordinator {
             self.tasks.spawn_on(rescuable(Arc::clone(coordinator).run()), runtime);
         }

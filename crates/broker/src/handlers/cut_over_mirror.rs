@@ -24,5 +24,7 @@ pub(crate) async fn handle(
     request: CutOverMirrorRequest,
 ) -> Answer<CutOverMirrorResponse> {
     let mirrors = Arc::clone(&context.broker.mirrors);
-    Answer::Later(Box::pin(async move { mirrors.cut_over(request).await }))
+    // An operator who interrupts the command does not want the topics to stop minutes later.
+    let called_off = context.connection.next_frame();
+    Answer::Later(Box::pin(async move { mirrors.cut_over(request, called_off).await }))
 }

@@ -37,7 +37,8 @@ pub(crate) const GROUP: &str = "group";
 /// The id of every topic, unless a test changes it.
 pub(crate) const TOPIC_ID: Uuid = Uuid([7; 16]);
 
-/// The topics that exist: all names, except for those that a test has given another id or none. All or none are mirrored.
+/// The topics that exist: all names, except for those that a test has given another id or none.
+/// All or none are mirrored.
 #[derive(Debug, Default)]
 pub(crate) struct Topics(
     pub(crate) Mutex<BTreeMap<String, Option<Uuid>>>,

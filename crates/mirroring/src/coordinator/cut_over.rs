@@ -42,7 +42,11 @@ pub(crate) fn refusal(code: ErrorCode, message: String) -> CutOverMirrorResponse
 }
 
 impl Coordinator {
-    pub(crate) async fn cut_over(&self, request: &CutOverMirrorRequest) -> CutOverMirrorResponse {
+    pub(crate) async fn cut_over(
+        &self,
+        request: &CutOverMirrorRequest,
+        called_off: impl Future<Output = ()>,
+    ) -> CutOverMirrorResponse {
         let times = [request.quiet_ms, request.timeout_ms].map(|ms| u64::try_from(ms).map(Duration::from_millis));
         let [Ok(quiet_time), Ok(timeout)] = times else {
             return refusal(
@@ -78,7 +82,11 @@ impl Coordinator {
         }
 
         let mut attempt = Attempt { coordinator: self, selection: &selection, delays: Vec::new() };
-        let outcome = timeout_at(deadline - CONTROLLER_TIME.min(timeout / 10), attempt.run(quiet_time)).await;
+        let outcome = tokio::select! {
+            biased;
+            () = called_off => Ok(require_none(vec!["The attempt was interrupted.".to_owned()])),
+            outcome = timeout_at(deadline - CONTROLLER_TIME.min(timeout / 10), attempt.run(quiet_time)) => outcome,
+        };
         let mut obstacles = match outcome {
             Ok(Err(Obstacles(obstacles))) => obstacles,
             Err(_) if !attempt.delays.is_empty() => attempt.delays,

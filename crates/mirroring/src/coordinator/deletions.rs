@@ -21,6 +21,11 @@ impl CopiedPartitions {
         self.0.values().flatten().map(|(id, _)| TopicId(*id))
     }
 
+    /// A group that is no longer included keeps its offsets.
+    pub(super) fn retain_groups(&mut self, is_included: impl Fn(&str) -> bool) {
+        self.0.retain(|(id, _), _| is_included(id));
+    }
+
     /// Notes a copy that has all groups of the source, and adds the deletions of what it lacks. Returns these.
     pub(super) fn add_deletions(&mut self, copy: &mut OffsetCopy) -> Self {
         let mut deleted = self.0.clone();

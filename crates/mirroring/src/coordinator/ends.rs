@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::status::check;
-use crate::local_mirror::{LocalMirror, find_topic, takes_new_topics};
+use crate::local_mirror::{LocalMirror, find_topic};
 use crate::{SourceCluster, SourceError};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
@@ -86,6 +86,8 @@ pub(super) struct SourceEnds {
     /// The same time in milliseconds since 1970.
     pub(super) started_at_ms: i64,
     pub(super) topics: BTreeMap<TopicName, TopicEnds>,
+    /// The matching topics that are missing here, and stay so because the mirror is stopped.
+    pub(super) late_topics: Vec<TopicName>,
 }
 
 impl SourceEnds {
@@ -116,7 +118,7 @@ impl SourceEnds {
     }
 
     pub(super) fn new(image: Arc<Image>, started_at_ms: i64) -> Self {
-        Self { image, started_at: Instant::now(), started_at_ms, topics: BTreeMap::new() }
+        Self { image, started_at: Instant::now(), started_at_ms, topics: BTreeMap::new(), late_topics: Vec::new() }
     }
 
     /// Enters the topics with unknown ends, and returns whom to ask for these.
@@ -132,11 +134,13 @@ impl SourceEnds {
             let ends = vec![Err("the source does not list it".to_owned()); topic.partition_count()];
             self.topics.insert(topic.name.clone(), TopicEnds { source_id: TopicId::default(), ends });
         }
+        let state = image.mirrors().get(mirror).map(|mirror| mirror.state);
         for topic in metadata.topics {
             let name = TopicName::from(topic.name.unwrap_or_default());
-            let is_matching = || takes_new_topics(image, mirror) && !topic.is_internal && is_included(&name);
-            let is_wanted = self.topics.contains_key(&name) || (image.topic(&name).is_none() && is_matching());
+            let is_missing = image.topic(&name).is_none() && !topic.is_internal && is_included(&name);
+            let is_wanted = self.topics.contains_key(&name) || (is_missing && state == Some(MirrorState::Mirroring));
             if !is_wanted {
+                self.late_topics.extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));
                 continue;
             }
             let source_id = TopicId(topic.topic_id);

@@ -126,7 +126,9 @@ impl GroupReader<'_> {
             }
         }
         // No broker lists a group that is between two coordinators, and the login may not see `__consumer_offsets`.
-        known.retain(|id, _| read.gaps.is_empty() && !read.groups.contains_key(id));
+        known.retain(|id, _| {
+            read.gaps.is_empty() && !read.groups.contains_key(id) && self.source.config().includes_group(id)
+        });
         let calls: Vec<_> = known.into_iter().map(|(id, is_share)| self.read_unlisted(id, is_share)).collect();
         match stream::iter(calls).buffered(REQUESTS_IN_FLIGHT_MAX).try_collect().await {
             Ok(groups) => read.add(groups),

@@ -89,7 +89,10 @@ impl Selection<'_> {
         for (id, group) in read.groups.iter().filter(|(_, group)| self.is_used_by(group)) {
             let is_pending = group.pending_topics.iter().any(|name| self.topics.contains_key(name));
             let predicate = match group.is_empty {
-                Some(false) => "still has members at the source. Stop them",
+                Some(false) => {
+                    "still has members at the source. Stop them. Kafka Streams and static members leave only after \
+                     their session timeout"
+                }
                 None => "may still have members, because the source does not tell its state",
                 Some(true) if is_pending => "has offsets in an open transaction at the source",
                 Some(true) => continue,

@@ -108,6 +108,7 @@ impl Coordinator {
         history.read_at = history.read_at.max(Some(read_at));
         let unread = snapshot.groups.problems();
         let has_all = unread.is_empty() && snapshot.groups.groups.values().all(|group| group.pending_topics.is_empty());
+        history.copied.retain_groups(|id| self.source.config().includes_group(id));
         let deleted = if has_all { history.copied.add_deletions(&mut copy) } else { CopiedPartitions::default() };
         let deletions = copy.groups.split_off(count);
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;

@@ -17,6 +17,7 @@ const FINDINGS_MAX: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Activity {
     Stopping,
+    WatchingAfterStop,
     CopyingMetadata,
     AwaitingRecords,
     CopyingOffsets,
@@ -65,7 +66,10 @@ impl Status {
         mirror.metadata_age_ms = age_ms(self.metadata_read_at);
         mirror.copied_groups = i32::try_from(self.copied_groups).unwrap_or(i32::MAX);
         mirror.source_problem = self.source_problem.clone().filter(|_| is_copying);
-        let current = self.findings.iter().filter(|(activity, _)| is_copying || **activity == Activity::Stopping);
+        let current = self
+            .findings
+            .iter()
+            .filter(|(activity, _)| is_copying || matches!(activity, Activity::Stopping | Activity::WatchingAfterStop));
         mirror.findings = current.flat_map(|(_, findings)| findings).cloned().collect();
     }
 }

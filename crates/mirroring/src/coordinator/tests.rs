@@ -220,9 +220,15 @@ fn ends_are_read_for_matching_topics_but_not_for_namesakes() {
     let topics = [("input", SOURCE_ID, 2), ("output", INPUT, 3), ("new", SOURCE_ID, 1), ("other", SOURCE_ID, 1)];
     let metadata = MetadataResponse { topics: topics.map(topic).to_vec(), ..Default::default() };
     let mut ends = SourceEnds::new(image(), 0);
-    let leaders = ends.list(MIRROR, metadata, |name| name == "new");
+    let leaders = ends.list(MIRROR, metadata.clone(), |name| name == "new");
     assert_eq!(Vec::from_iter(leaders[&BrokerId(0)].keys().map(|name| name.as_str())), ["input", "new"]);
     assert_eq!(ends.incomplete_topics(), [(&"input".into(), 2), (&"new".into(), 1)].into());
+
+    let mirrors =
+        vec![MirrorEntry { name: MIRROR.to_owned(), state: MirrorState::Stopped.code(), ..Default::default() }];
+    let mut stopped = SourceEnds::new(image_after(MirrorRecord { mirrors, ..Default::default() }), 0);
+    stopped.list(MIRROR, metadata, |name| name == "new");
+    assert_eq!((ends.late_topics, stopped.late_topics), (vec![], vec!["new".into()]));
 }
 
 #[test]

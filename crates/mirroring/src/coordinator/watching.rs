@@ -7,7 +7,7 @@ use std::time::Duration;
 use dohle_config::TopicConfig;
 use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorTopic;
-use dohle_model::TopicId;
+use dohle_model::{TopicId, TopicName};
 use dohle_protocol::messages::UpdateMirrorRequest;
 use dohle_protocol::messages::update_mirror_request::CaughtUpTopic;
 use dohle_protocol::mirrors::MirrorState;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ends::{EndKind, SourceEnds, TopicEnds};
 use super::progress::Progress;
+use super::status::{Activity, topic_warning};
 use super::{Coordinator, POLL_INTERVAL, RETRY_INTERVAL, TOPICS_PER_UPDATE_MAX};
 
 /// The shortest time between two notes about a topic, each of which is a metadata record.
@@ -57,6 +58,10 @@ impl Coordinator {
             Some((id, uncopied_records(topic, ends.of(id, MirrorState::Stopped)?, earlier)?))
         });
         status.uncopied_records = counts.collect();
+        let warn = |name: &TopicName| {
+            topic_warning(name, format!("Only the source has the topic {name}. A client may still write there."))
+        };
+        status.report(Activity::WatchingAfterStop, ends.late_topics.iter().map(warn).collect());
     }
 
     /// Tells the controller up to which time topics have all records.
@@ -90,7 +95,7 @@ impl Coordinator {
         }
     }
 
-    /// The ends that each topic has to reach for its next note, with their time. Earlier ones stay while they are valid.
+    /// The ends that each topic has to reach for its next note, with their time. Earlier ones stay while valid.
     fn renew_targets(
         &self,
         mut earlier: BTreeMap<TopicId, (i64, TopicEnds)>,
