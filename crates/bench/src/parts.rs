@@ -27,6 +27,8 @@ pub(crate) enum Part {
     Scale,
     /// Tiered storage, which only Dohle runs.
     Tiered,
+    /// A mirror, beside MirrorMaker 2.
+    Mirror,
 }
 
 impl Part {
@@ -45,6 +47,7 @@ impl Part {
             Self::Features => &[21, 31, 26, 22, 23],
             Self::Scale => &[15, 16, 17, 24, 25],
             Self::Tiered => &[33, 34, 35],
+            Self::Mirror => &[36],
         }
     }
 

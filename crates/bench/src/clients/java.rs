@@ -2,13 +2,15 @@
 //! of the client or the compilation of its code.
 
 use std::cell::RefCell;
+use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Result;
 
 use super::applications::Applications;
 use super::process::{LIMIT, Process};
-use crate::server::kafka::Kafka;
+use crate::server::kafka::{Kafka, STOCK_JVM};
 
 const RUN_TOOLS: &str = include_str!("../../kafka/RunTools.java");
 const APPLICATIONS: &str = include_str!("../../kafka/Applications.java");
@@ -59,6 +61,13 @@ impl JavaTools {
     pub(crate) fn applications(&self) -> Result<Applications> {
         // At their rate, the second compiler would take a large part of a core from the brokers for many minutes.
         self.start("Applications.java", APPLICATIONS, &["-XX:TieredStopAtLevel=1"]).map(Applications)
+    }
+
+    /// The command that runs MirrorMaker 2 with this file of properties, and with the heap of its start script.
+    pub(crate) fn mirror_maker(&self, properties: &Path) -> Command {
+        let mut command = self.kafka.java();
+        command.args(STOCK_JVM).args(["-Xmx2G", "org.apache.kafka.connect.mirror.MirrorMaker"]).arg(properties);
+        command
     }
 
     fn start(&self, name: &'static str, source: &str, options: &[&str]) -> Result<Process> {

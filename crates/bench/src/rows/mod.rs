@@ -12,6 +12,7 @@ mod java_client;
 mod latency;
 mod lifecycle;
 mod metrics;
+mod mirror;
 mod partitions;
 mod produce;
 mod production_like;
@@ -89,6 +90,7 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(share_groups::cases());
     cases.extend(production_like::cases());
     cases.extend(tiered::cases());
+    cases.extend(mirror::cases());
     cases.sort_by_key(|case| case.spec().row);
     cases
 }
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=35).collect());
+        assert_eq!(rows, (1..=36).collect());
     }
 
     #[test]

@@ -16,7 +16,7 @@ const VERSION: &str = "4.3.1";
 const STOCK_PROPERTIES: &str = include_str!("../../kafka/server.properties");
 const LOGGING: &str = include_str!("../../kafka/log4j2.yaml");
 /// The JVM options set by kafka-server-start.sh and kafka-run-class.sh.
-const STOCK_JVM: [&str; 8] = [
+pub(crate) const STOCK_JVM: [&str; 8] = [
     "-Xmx1G",
     "-Xms1G",
     "-server",
@@ -127,7 +127,7 @@ fn fetched_jars() -> Result<PathBuf> {
         }
     };
     let parent = cache.join("dohle").join("bench");
-    let folder = parent.join(format!("kafka-{VERSION}-with-tools"));
+    let folder = parent.join(format!("kafka-{VERSION}-with-mirror-maker"));
     if folder.is_dir() {
         return Ok(folder);
     }
