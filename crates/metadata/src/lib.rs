@@ -1,9 +1,9 @@
 //! Cluster metadata: an immutable [`Image`], the [`Delta`] between two images, and the [`Replay`] of records that turns
 //! one image into the next. No async, no IO, no clock: the same records give the same image on every node.
 //!
-//! All changes are expressed in Kafka's metadata records, and one of our own ([`dohle_state`]). A record that is
-//! unknown, belongs to an unsupported feature, or contradicts the image causes a [`ReplayError`]. The node must then
-//! stop, because its view of the cluster would differ from that of the other nodes.
+//! All changes are expressed in Kafka's metadata records, and two of our own ([`dohle_state`], [`mirrors`]). A record
+//! that is unknown, belongs to an unsupported feature, or contradicts the image causes a [`ReplayError`]. The node must
+//! then stop, because its view of the cluster would differ from that of the other nodes.
 
 mod accounts;
 mod broker_image;
@@ -16,6 +16,8 @@ pub mod founding;
 mod image;
 pub mod joining;
 pub mod metadata_versions;
+mod mirror_copy;
+pub mod mirrors;
 pub mod remote_storage;
 mod replay;
 mod replay_accounts;
@@ -33,6 +35,7 @@ pub use controller_image::ControllerImage;
 pub use delta::{ChangedKeys, Delta};
 pub use features::FeatureRange;
 pub use image::Image;
+pub use mirror_copy::MirrorCopy;
 pub use remote_storage::BucketClaim;
 pub use replay::Replay;
 pub use replay_error::ReplayError;
