@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dohle_metadata::mirrors::MirrorFailure;
+use dohle_metadata::mirrors::{MirrorFailure, MirrorTopic};
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
@@ -11,6 +11,7 @@ use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
 use dohle_protocol::records::metadata::mirror_record::FailureEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
 
+use super::states::topic_record;
 use super::{Change, Mirror, invalid};
 use crate::decision::ApiError;
 
@@ -78,6 +79,13 @@ pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>) 
         return Err(invalid(format!("The topic {} has no failed partition.", topic.name)));
     }
     let mut records = Vec::new();
+    // A replica that returns during the new copy keeps its old records until it meets a gap. So a later leader must
+    // accept none before the topic has caught up again, even if `delete.retention.ms` has been raised.
+    if failed(image, topic.id).any(|(index, it)| it.cause == MirrorFailureCause::Compacted && indexes.contains(&index))
+        && let Some(mirrored) = image.mirrors().topic(topic.id)
+    {
+        records.push(topic_record(topic.id, &MirrorTopic { complete_at_ms: 0, ..mirrored.clone() }));
+    }
     for index in indexes {
         match image.mirrors().last_failure(topic.id, index) {
             None => return Err(invalid(format!("{}-{index} is not a failed partition.", topic.name))),
