@@ -39,11 +39,10 @@ impl Round<'_> {
             if !self.is_copied(topic, &name, &value, origin) {
                 continue;
             }
-            let defaults = &self.target.config.topic_defaults;
             let is_needed = origin == ConfigSource::Topic.code()
                 || RETENTION_SETTINGS.contains(&name.as_str())
                 || (name == COMPACTION_LAG && value != "0")
-                || TopicConfig::resolve(defaults, &BTreeMap::from([(name.clone(), value.clone())])) != *defaults;
+                || self.differs_from_default(&name, &value);
             let value = is_needed.then_some(value);
             if stored.get(&name) != value.as_ref() {
                 changes.push(CopiedConfig { name, value });
@@ -52,11 +51,16 @@ impl Round<'_> {
         changes
     }
 
+    fn differs_from_default(&self, name: &str, value: &str) -> bool {
+        let defaults = &self.target.config.topic_defaults;
+        TopicConfig::resolve(defaults, &BTreeMap::from([(name.to_owned(), value.to_owned())])) != *defaults
+    }
+
     /// Reports a setting that is not copied, unless nobody has set it at the source.
     fn is_copied(&mut self, topic: &str, name: &str, value: &str, origin: i8) -> bool {
         let is_set = origin != ConfigSource::Default.code();
         if !self.config.copies_topic_config(name) {
-            if is_set {
+            if origin == ConfigSource::Topic.code() || (is_set && self.differs_from_default(name, value)) {
                 self.findings.add(Note, format!("The source sets {name} for topics, which the mirror does not copy."));
             }
             return false;

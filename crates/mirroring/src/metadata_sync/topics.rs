@@ -64,11 +64,17 @@ impl Round<'_> {
             None if self.is_running() => (Uuid::ZERO, topic.topic_id, MirrorState::Mirroring),
             None => return Ok(()),
             Some(local) => {
-                let entry = image.mirrors().topic(local.id).filter(|it| it.mirror_name == self.target.name);
-                // The topics of deleted mirrors have an empty name for theirs, and so does a check.
+                let entry = image.mirrors().topic(local.id);
+                // The topics of deleted mirrors have an empty name for theirs.
                 let entry = entry.filter(|it| !it.mirror_name.is_empty()).ok_or(
                     "this cluster has another topic of that name. Delete that, or add the name to topics.exclude",
                 )?;
+                if entry.mirror_name != self.target.name {
+                    return Err(format!(
+                        "it belongs to the mirror {} here. Add it to topics.exclude",
+                        entry.mirror_name
+                    ));
+                }
                 if !entry.state.follows_source() {
                     return Ok(());
                 }
