@@ -53,9 +53,16 @@ impl Run<'_> {
             let own = |log: &Log, content| {
                 log.entries.values().any(|entry| generation_of(entry) > generation && entry.content == content)
             };
-            let log = wait_for(async || mirror.read(partition).await, |log| own(log, Content::Reset)).await;
+            let stop = mirror.stop_offset(partition).await;
+            let log =
+                wait_for(async || mirror.read(partition).await, |log| stop == 0 || own(log, Content::Reset)).await;
             self.count("transactions aborted by a stop", own(&log, Content::Abort).into());
             self.model(partition).note(mirror.index, &log, true);
+            assert_eq!(
+                self.model(partition).stop_offset(generation),
+                stop,
+                "the description of {partition:?} is wrong"
+            );
             self.note_disks(source, partition, 0);
             self.check_log(source, partition, generation).await;
             self.model(partition).check(mirror.index, &log, generation + 1);
@@ -115,7 +122,9 @@ impl Run<'_> {
         let (log, replicas) = until(async || {
             let nodes = site.wait_until_in_sync(partition).await;
             let log = self.check_log(site, partition, generation).await;
-            let replicas: Vec<_> = nodes.iter().map(|node| site.stored(*node, partition, log.start)).collect();
+            // A replaced leader may have been the only one to get a DeleteRecords request. The model checks its start.
+            let stored = |node| site.stored(node, partition, log.start.max(site.first_segment(node, partition)));
+            let replicas: Vec<_> = nodes.into_iter().map(stored).collect();
             if replicas.iter().all(|it| it.end == log.end) { Ok((log, replicas)) } else { Err((log.end, replicas)) }
         })
         .await;

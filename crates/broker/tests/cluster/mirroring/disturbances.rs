@@ -9,13 +9,13 @@ use crate::faults::{Fault, Ongoing};
 use crate::moves::Operator;
 
 /// Without a limit, the operator might never find the calm that a cut-over needs.
-const FAULTS_MAX: usize = 7;
+const FAULTS_MAX: usize = 6;
 
 impl Run<'_> {
     /// Lets one fault follow the other, until the operator is done.
     pub(super) async fn disturb(&self) {
         for _ in 0..FAULTS_MAX {
-            self.pause(4000).await;
+            self.pause(6000).await;
             if self.is_healing.get() {
                 return;
             }

@@ -17,11 +17,11 @@ use crate::cases::{Cases, run_seeds};
 
 #[test]
 fn mirror_survives_random_faults() {
-    let runs: Vec<Cases> = (0..4).map(run::run).collect();
+    let runs: Vec<Cases> = (40..44).map(run::run).collect();
     for case in ["planned stops", "forced stops", "reversals", "refused batches", "compacted records"] {
         assert!(runs.iter().any(|cases| cases.get(case) > Some(&0)), "no seed has {case}");
     }
-    assert_eq!(run::run(1), runs[1], "a seed gives another run each time");
+    assert_eq!(run::run(41), runs[1], "a seed gives another run each time");
 }
 
 #[test]

@@ -48,9 +48,9 @@ impl Model {
         self.generations[generation].committed.last_key_value().map_or(0, |(offset, _)| offset + 1)
     }
 
-    /// Where the next generation begins.
+    /// Where the next generation begins, once the mirror has stopped. An empty log gets no reset.
     pub(super) fn stop_offset(&self, generation: usize) -> i64 {
-        *self.generations[generation + 1].committed.first_key_value().expect("the mirror has stopped").0
+        self.generations[generation + 1].committed.first_key_value().map_or(0, |(offset, _)| *offset)
     }
 
     /// The committed records that a log has, or once had, if it ends with the generation `last`.
@@ -138,7 +138,7 @@ impl Model {
         let Generation { acknowledged_end, mirrored_end, .. } = self.generations[generation];
         let mut own = self.generations[generation + 1].committed.values();
         let first = own.find(|content| is_planned || **content != Content::Abort);
-        assert_eq!(first, Some(&Content::Reset), "4: {partition:?} from {stop} on");
+        assert!(stop == 0 || first == Some(&Content::Reset), "4: {partition:?} has {first:?} behind the copies");
         assert!(mirrored_end <= stop, "6: {partition:?} has stopped at {stop}, after it had served {mirrored_end}");
         assert!(acknowledged_end <= stop || !is_planned, "7: {partition:?} has {stop} of {acknowledged_end} offsets");
         acknowledged_end > stop

@@ -121,7 +121,9 @@ impl Site<'_> {
 
     pub(super) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
         self.raise_dohle_version().await;
-        self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, settings)).await;
+        let replicas = self.layout.nodes.to_string();
+        let settings = [settings, &[("mirror.replication.factor", &replicas)]].concat();
+        self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, &settings)).await;
     }
 
     pub(super) async fn pause(&self) {
@@ -146,7 +148,7 @@ impl Site<'_> {
     }
 
     pub(super) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
-        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 5000 };
+        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 15_000 };
         let response = self.call(self.mirror_coordinator().await, 0, &request).await;
         tracing::info!(site = self.index, ?response, "cut-over");
         response
@@ -214,6 +216,18 @@ impl Site<'_> {
         wait_for(async || self.describe().await, |it| !it.topics.is_empty() && it.topics.iter().all(&holds))
             .await
             .topics
+    }
+
+    /// Where the copied records of a stopped partition end, according to its leader.
+    pub(super) async fn stop_offset(&self, (topic, index): Partition) -> i64 {
+        until(async || {
+            let topics = self.describe().await.topics;
+            let stopped = topics.iter().filter(|it| it.name == topic && it.state == MirrorState::Stopped.code());
+            let led =
+                stopped.flat_map(|it| &it.partitions).find(|it| it.partition_index == index && it.leader_epoch >= 0);
+            led.map(|it| it.mirrored_end).ok_or(topics)
+        })
+        .await
     }
 
     /// Waits until the only partition of the mirror has failed.

@@ -224,10 +224,15 @@ impl Site<'_> {
         wait_for(read, |it| it.as_ref().is_ok_and(|it| it.last_stable_offset >= end)).await.unwrap().values
     }
 
-    pub(super) fn segments(&self, node: u8, (topic, index): Partition) -> Vec<PathBuf> {
+    fn segments(&self, node: u8, (topic, index): Partition) -> Vec<PathBuf> {
         let folder = PathBuf::from(format!("/data/{topic}-{index}"));
         let files = self.world().disk(self.machine(node)).list(&folder).unwrap_or_default();
         files.iter().filter(|file| file.name.ends_with(".log")).map(|file| folder.join(&file.name)).collect()
+    }
+
+    /// The base offset of the first segment on the disk of a node, or 0.
+    pub(super) fn first_segment(&self, node: u8, partition: Partition) -> i64 {
+        self.segments(node, partition).first().and_then(|path| path.file_stem()?.to_str()?.parse().ok()).unwrap_or(0)
     }
 
     /// What the disk of a node has from an offset on.

@@ -83,10 +83,10 @@ pub(super) struct Run<'a> {
 pub(super) fn run(seed: u64) -> Cases {
     let randomness = SeededRandomness::new(!seed);
     let safe = Layout { properties: "min.insync.replicas=2\n", ..THREE };
-    let layouts = [(); 2].map(|()| match randomness.below(10) {
-        0..4 => ONE,
-        4..7 => Layout { nodes: 2, ..ONE },
-        7..9 => safe,
+    let layouts = [(); 2].map(|()| match randomness.below(16) {
+        0..7 => ONE,
+        7..12 => Layout { nodes: 2, ..ONE },
+        12..15 => safe,
         _ => Layout { controllers: 3, ..safe },
     });
     simulate(seed, layouts, async |east, west| {

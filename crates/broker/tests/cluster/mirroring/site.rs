@@ -35,7 +35,7 @@ const PROPERTIES: &str = "\
     replica.fetch.wait.max.ms=1500\nreplica.socket.timeout.ms=3000\nreplica.fetch.backoff.ms=200\n\
     metadata.max.idle.interval.ms=0\nauto.leader.rebalance.enable=false\nunclean.election.wait.ms=500\n\
     log.initial.task.delay.ms=0\nlog.retention.check.interval.ms=3000\nlog.segment.delete.delay.ms=500\n\
-    log.cleaner.backoff.ms=1500\nlog.cleaner.dedupe.buffer.size=1048576\nlog.index.size.max.bytes=1024\n";
+    log.cleaner.backoff.ms=1500\nlog.index.size.max.bytes=1024\ncontroller.quorum.fetch.timeout.ms=6000\n";
 
 /// A topic and an index.
 pub(super) type Partition = (&'static str, i32);

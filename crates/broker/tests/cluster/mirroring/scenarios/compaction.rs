@@ -4,7 +4,7 @@ use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror, unnoticed};
 use crate::mirroring::records::Content;
-use crate::mirroring::site::{ONE, Site, THREE, simulate, until, wait_for};
+use crate::mirroring::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
 
 #[test]
@@ -82,7 +82,8 @@ fn partition_that_has_missed_a_tombstone_or_an_abort_is_copied_anew() {
 #[test]
 fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
     for replicas in [[1, 2], [2, 1]] {
-        simulate(4, [ONE, THREE], async |east, west| {
+        // A follower that truncates records which it has compacted copies the partition anew in any case.
+        simulate(4, [ONE, Layout { properties: "log.cleaner.backoff.ms=3600000\n", ..THREE }], async |east, west| {
             east.create_topic(TOPIC, 1, &[COMPACTED, &[("delete.retention.ms", "4000")]].concat()).await;
             east.write(EVENTS, &["a=doomed", "b", "c", "d", "e", "f"]).await;
             west.create_mirror(east, &[("mirror.replication.throttled.rate", "100")]).await;
@@ -102,6 +103,11 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
             west.place(EVENTS, &replicas).await;
             assert!(west.read(EVENTS).await.end <= 6, "the copy has yet to reach the place of the tombstone");
             west.resume().await;
+            if replicas[0] == 2 {
+                // As a leader, it has nobody but the source to copy from.
+                west.wait_for_failure(MirrorFailureCause::Compacted).await;
+                west.try_to(MirrorOperation::Recover).await.unwrap();
+            }
             let is_right = |values: Vec<&str>| values.starts_with(&["b", "c", "d", "e", "f", "filler"]);
             wait_for(async || (replicas, west.stored(2, EVENTS, 0)), |(_, log)| is_right(log.values())).await;
         });

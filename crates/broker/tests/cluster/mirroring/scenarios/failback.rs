@@ -77,10 +77,12 @@ fn offset_among_the_truncated_records_does_not_skip_the_new_ones() {
     simulate(4, [ONE, ONE], async |east, west| {
         split(east, west).await;
         until(async || east.commit("readers", EVENTS, 4).await).await;
-        until(async || west.commit("readers", EVENTS, 1).await).await;
+        east.commit("only-here", EVENTS, 4).await.unwrap();
+        until(async || west.commit("readers", EVENTS, 3).await).await;
         east.reverse(west, 1, true).await;
         west.make_read_only(&[TOPIC]).await;
         east.cut_over().await;
-        assert_eq!(east.offset("readers", EVENTS).await, 1);
+        assert_eq!(east.offset("readers", EVENTS).await, 3);
+        assert_eq!(east.offset("only-here", EVENTS).await, 1);
     });
 }

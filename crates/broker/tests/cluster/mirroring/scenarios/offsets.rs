@@ -1,5 +1,7 @@
 //! The offsets of groups follow the records, and never run ahead of them.
 
+use dohle_protocol::messages::DeleteGroupsRequest;
+
 use super::{EVENTS, TOPIC, catch_up, mirror};
 use crate::finding::Role;
 use crate::mirroring::site::{Layout, ONE, Partition, THREE, simulate, until, wait_for};
@@ -31,7 +33,7 @@ fn offset_and_log_start_wait_for_lagging_output() {
 }
 
 #[test]
-fn offset_follows_a_reset_but_not_beyond_the_records() {
+fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
     simulate(2, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a", "b", "c"]).await;
         for offset in [2, 1] {
@@ -41,6 +43,10 @@ fn offset_follows_a_reset_but_not_beyond_the_records() {
         east.commit(GROUP, EVENTS, 100).await.unwrap();
         west.wait_for_offsets().await;
         assert!(west.offset(GROUP, EVENTS).await <= 3);
+        west.commit("own", EVENTS, 1).await.unwrap();
+        east.call_any(2, &DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] }).await;
+        wait_for(async || west.offset(GROUP, EVENTS).await, |copy| *copy == -1).await;
+        assert_eq!(west.offset("own", EVENTS).await, 1);
     });
 }
 
