@@ -71,7 +71,7 @@ impl Move<'_> {
     fn age_source(&mut self) -> Result<Load> {
         let source = &mut self.source;
         source.create_orders()?;
-        source.delete_orders(40)?;
+        source.delete_records("orders", 40)?;
         source.create_topic("prices", 1, &COMPACTED)?;
         let mut load = Load::start(&source.nodes.bootstrap(), "kafka");
         load.advance()?;
@@ -134,7 +134,7 @@ impl Move<'_> {
         source.call("kafka-configs --alter --topic orders --add-config max.message.bytes=3000000")?;
         source.create_topic("late", 1, &[])?;
         source.observer.commit("idle", "orders", &[(2, 5_000_000_007, "a note")])?;
-        source.delete_orders(70)?;
+        source.delete_records("orders", 70)?;
         // The API for quotas came with Kafka 2.6.
         if source.version != "2.3.1" {
             source.call("kafka-configs --alter --user guest --add-config consumer_byte_rate=4096")?;
@@ -187,7 +187,10 @@ impl Move<'_> {
         destination.mirror(&format!("recover --topics {topic} --truncate"))?;
         let mut expected = source.observer.records(topic)?;
         expected.retain(|record| record.offset >= start);
-        eventually("the records behind the old messages", expected, || destination.observer.records(topic))
+        eventually("the records behind the old messages", expected, || destination.observer.records(topic))?;
+        let difference = self.verify().err().context("the verification overlooks the skipped messages")?.to_string();
+        ensure!(difference.contains(&format!("{topic}-0: The offsets 0 to {} ", start - 1)), "{difference}");
+        source.delete_records(topic, start)
     }
 
     fn cut_over(&self, mut load: Load, mut read: Vec<Record>) -> Result<()> {

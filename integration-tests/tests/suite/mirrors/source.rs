@@ -115,10 +115,10 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
-    /// Deletes the records of the first partition of `orders` before this offset.
-    pub(super) fn delete_orders(&self, offset: i64) -> Result<()> {
+    /// Deletes the records of the first partition of a topic before this offset.
+    pub(super) fn delete_records(&self, topic: &str, offset: i64) -> Result<()> {
         let file = self.nodes.folder().join("deletion.json");
-        let partition = json!({"topic": "orders", "partition": 0, "offset": offset});
+        let partition = json!({"topic": topic, "partition": 0, "offset": offset});
         fs::write(&file, json!({"version": 1, "partitions": [partition]}).to_string())?;
         self.call(&format!("kafka-delete-records --offset-json-file {}", file.display())).map(drop)
     }
