@@ -52,7 +52,7 @@ pub(crate) enum GroupRequest {
     Share(ShareRequest),
     Streams(StreamsRequest),
     Commit(Commit, Responder<CommitResult>),
-    /// Commits offsets from the source of a mirror, if the filter has their topics. The reply has a code for each group.
+    /// Commits offsets from the source of a mirror, if the filter has their topics. Each group gets a code.
     CopyOffsets(Vec<Commit>, TopicFilter, Responder<Vec<ErrorCode>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),

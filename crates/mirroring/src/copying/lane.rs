@@ -1,5 +1,5 @@
-//! One connection to a broker of the source, with one fetch in flight. A partition enters the fetch session once its log
-//! was compared with the source's, and leaves it at every error.
+//! One connection to a broker of the source, with one fetch in flight. A partition enters the fetch session once its
+//! log was compared with the source's, and leaves it at every error.
 
 mod appending;
 mod comparing;
