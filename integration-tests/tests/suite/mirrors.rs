@@ -32,7 +32,8 @@ pub(crate) fn trials(suite: &Suite) -> Vec<Trial> {
         let java = suite.families.iter().find(|family| family.name() == "java-4.4.0").cloned();
         let test =
             move || with_tools(|tools| moving::run(tools, &java.context("no Java client")?, version, broker_count));
-        trials.push(trial_with_brokers(format!("mirrors::{name}"), test).with_ignored_flag(broker_count > 1));
+        // Beside the other tests, a Kafka can take over a minute to restart. CI runs the short one alone.
+        trials.push(trial_with_brokers(format!("mirrors::{name}"), test).with_ignored_flag(true));
     }
     trials.extend(suite.families.iter().cloned().map(|family| {
         trial_with_brokers(format!("mirrors::readers::{}", family.name()), move || readers::run(&family))
