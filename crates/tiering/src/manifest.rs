@@ -119,16 +119,17 @@ fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
     entries.take_while(|(_, start)| *start < offsets.end).collect()
 }
 
-/// The offsets of each of `epochs` that lie before `end`.
-fn epoch_ranges(epochs: &Epochs, end: Offset) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
+/// The end offset of each of `epochs`, but at most `end`.
+fn epoch_ends(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> impl Iterator<Item = (LeaderEpoch, Offset)> {
     let ends = epochs.iter().skip(1).map(move |(_, next)| end.min(*next)).chain([end]);
-    epochs.iter().zip(ends).map(|((epoch, start), end)| (*epoch, *start..end)).filter(|(_, range)| !range.is_empty())
+    epochs.iter().map(|(epoch, _)| *epoch).zip(ends)
 }
 
-/// Notes that the records with these `epochs` are deleted up to `end`.
-fn note_cleared(cleared: &mut BTreeMap<LeaderEpoch, Offset>, epochs: &Epochs, end: Offset) {
-    for (epoch, offsets) in epoch_ranges(epochs, end) {
-        cleared.entry(epoch).and_modify(|end| *end = offsets.end.max(*end)).or_insert(offsets.end);
+/// Notes that a log with these `epochs` is deleted up to `end`.
+fn note_cleared(cleared: &mut BTreeMap<LeaderEpoch, Offset>, epochs: &[(LeaderEpoch, Offset)], end: Offset) {
+    let begun = &epochs[..epochs.partition_point(|(_, start)| *start <= end)];
+    for (epoch, end) in epoch_ends(begun, end).filter(|(_, end)| end.0 > 0) {
+        cleared.entry(epoch).and_modify(|known| *known = end.max(*known)).or_insert(end);
         if cleared.len() > CLEARED_EPOCHS_MAX {
             cleared.pop_first();
         }
@@ -166,8 +167,8 @@ pub struct Manifest {
     pub write_count: i64,
     /// From the log start offset to the next offset to upload.
     pub offsets: Range<Offset>,
-    /// The latest leader epochs whose records were deleted on purpose, each with the offset at which those end. Another
-    /// replica may still begin before that, after an unclean election or after tiering was off.
+    /// For the latest leader epochs, the offset up to which a log with that epoch was deleted on purpose. Another
+    /// replica may still begin before that: after a crash, after an unclean election, or after tiering was off.
     pub cleared: BTreeMap<LeaderEpoch, Offset>,
     /// The leader epochs of these offsets, with their start offsets.
     pub epochs: Epochs,
@@ -289,10 +290,7 @@ impl Manifest {
         self.raise_start(start);
         self.take_back(log);
         // Records that were deleted on purpose leave no gap, although other leaders still had these offsets.
-        let cleared = epoch_ranges(&log.epochs, log.local_base).filter_map(|(epoch, offsets)| {
-            self.cleared.get(&epoch).filter(|end| **end > offsets.start).map(|end| offsets.end.min(*end))
-        });
-        if let Some(cleared_end) = cleared.max().filter(|end| self.offsets.end < *end) {
+        if let Some(cleared_end) = self.cleared_end(log).filter(|end| self.offsets.end < *end) {
             self.adopt_epochs(log);
             self.raise_start(cleared_end);
             self.take_back(log);
@@ -301,6 +299,16 @@ impl Manifest {
         self.offsets.end = self.offsets.end.max(log.local_base);
         self.leader_epoch = leader_epoch;
         self.adopt_epochs(log);
+    }
+
+    /// The offset up to which the records before the local ones of this log were deleted on purpose.
+    fn cleared_end(&self, log: &LocalLog) -> Option<Offset> {
+        let known =
+            epoch_ends(&log.epochs, log.end).filter_map(|(epoch, end)| Some(end.min(*self.cleared.get(&epoch)?)));
+        // A log forgets the epochs of the records that it deletes.
+        let forgotten =
+            self.cleared.values().max().map(|end| log.epochs.first().map_or(*end, |first| first.1.min(*end)));
+        known.chain(forgotten).max().map(|end| end.min(log.local_base))
     }
 
     fn set_aside_from(&mut self, end: Offset) {
@@ -332,6 +340,7 @@ impl Manifest {
 
     /// Keeps the older epochs, which a replica may have lost with their file.
     fn adopt_epochs(&mut self, log: &LocalLog) {
+        note_cleared(&mut self.cleared, &log.epochs, self.offsets.start);
         self.epochs.retain(|old| log.epochs.first().is_none_or(|first| old.0 <= first.0 && old.1 < first.1));
         self.epochs.extend(&log.epochs);
         self.epochs.dedup_by_key(|(epoch, _)| *epoch);
@@ -357,6 +366,8 @@ impl Manifest {
             start = start.max(segment.offsets.end);
         }
         self.raise_start(start.max(self.offsets.start));
+        // These records may never have been uploaded.
+        note_cleared(&mut self.cleared, &[(self.leader_epoch, start)], start);
         // They expire from the front, too, in case their leader returns.
         let mut front = self.cleared.values().copied().fold(self.offsets.start, Offset::max);
         self.remove_set_aside(|segment| {

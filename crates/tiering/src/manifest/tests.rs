@@ -101,6 +101,18 @@ fn old_manifest_of_an_unclean_leader_leaves_a_gap_where_other_records_were_delet
 }
 
 #[test]
+fn records_that_were_deleted_before_their_upload_leave_no_gap() {
+    for epochs in [&[(0, 0), (2, 50)], &[(0, 40), (2, 50)]] {
+        let mut manifest = uploaded();
+        manifest.expire(Offset(40), Retention::default());
+        upload(&mut manifest, &log(40, 40, 50, &[(0, 40)]), 45);
+        elect(&mut manifest, &log(0, 30, 35, &[(0, 0), (1, 35)]));
+        elect(&mut manifest, &log(0, 45, 50, epochs));
+        assert_eq!((manifest.offsets.start, ranges(&manifest)), (Offset(40), vec![(40, 45)]));
+    }
+}
+
+#[test]
 fn records_from_before_tiering_was_off_leave_no_gap() {
     for (uploaded_again, start) in [(15, 20), (25, 10)] {
         let mut manifest = uploaded();
