@@ -185,9 +185,11 @@ impl Move<'_> {
         eventually(&format!("the failure of {topic}"), "old-format", || destination.failure(topic))?;
         same("the records before the recovery", &[], &destination.observer.records(topic)?)?;
         destination.mirror(&format!("recover --topics {topic} --truncate"))?;
-        let mut expected = source.observer.records(topic)?;
-        expected.retain(|record| record.offset >= start);
-        eventually("the records behind the old messages", expected, || destination.observer.records(topic))?;
+        // librdkafka may get nothing from such a topic of Kafka 2.8, so the verification compares the content.
+        let expected = Vec::from_iter(start..source.observer.watermarks(topic, 0)?.1);
+        eventually("the records behind the old messages", expected, || {
+            Ok(Vec::from_iter(destination.observer.records(topic)?.iter().map(|record| record.offset)))
+        })?;
         let difference = self.verify().err().context("the verification overlooks the skipped messages")?.to_string();
         ensure!(difference.contains(&format!("{topic}-0: The offsets 0 to {} ", start - 1)), "{difference}");
         source.delete_records(topic, start)
