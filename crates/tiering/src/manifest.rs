@@ -301,6 +301,24 @@ impl Manifest {
         self.adopt_epochs(log);
     }
 
+    /// The unlisted segments among `stored` in which its writer or a later leader has uploaded [`Self::skipped`] records.
+    pub(crate) fn later_uploads(&self, log: &LocalLog, mut stored: Vec<SegmentId>) -> Vec<SegmentId> {
+        let skipped = self.skipped(log);
+        stored.retain(|id| id.leader_epoch >= self.leader_epoch && skipped.contains(&id.base_offset));
+        stored.retain(|id| !self.set_aside.iter().any(|(segment, _)| segment.id == *id));
+        stored
+    }
+
+    /// The offsets between its end and the local records of a log that count as deleted on purpose.
+    pub(crate) fn skipped(&self, log: &LocalLog) -> Range<Offset> {
+        self.offsets.end..self.cleared_end(log).unwrap_or(self.offsets.end)
+    }
+
+    /// Lets missing records from the start on count as a gap, which keeps their objects.
+    pub(crate) fn forget_cleared(&mut self) {
+        self.cleared.values_mut().for_each(|end| *end = self.offsets.start.min(*end));
+    }
+
     /// The offset up to which the records before the local ones of this log were deleted on purpose.
     fn cleared_end(&self, log: &LocalLog) -> Option<Offset> {
         let known =

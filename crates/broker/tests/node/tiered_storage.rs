@@ -251,6 +251,38 @@ fn retention_and_the_end_of_tiering_delete_objects() {
 }
 
 #[test]
+fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
+    simulate(1, |mut world| async move {
+        let (node, mut client) = start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=2000").await;
+        set(&mut client, "local.retention.bytes", "-2").await;
+        produce(&mut client, 0..10, 100).await;
+        await_offset(&mut client, TOPIC, LATEST_TIERED, 9).await;
+        set(&mut client, "remote.log.delete.on.disable", "true").await;
+        set(&mut client, "remote.storage.enable", "false").await;
+        await_chunks(&world, 0).await;
+        let key = keys(&world, "/0/manifest").remove(0);
+        let old = world.bucket.content(&key).unwrap();
+        set(&mut client, "remote.storage.enable", "true").await;
+        set(&mut client, "local.retention.bytes", "0").await;
+        await_remote(&mut client, TOPIC, 10).await;
+        node.shutdown().await;
+
+        let newest = world.bucket.content(&key).unwrap();
+        world.bucket.insert(&key, old);
+        // The second leader finds the manifest that the first one has made of it.
+        for _ in 0..2 {
+            let (node, mut client) = (world.start().await, world.connect());
+            await_offset(&mut client, TOPIC, PENDING_UPLOAD, 10).await;
+            assert_eq!(read(&mut client, 0).await, Err(ErrorCode::CorruptMessage));
+            node.shutdown().await;
+        }
+        world.bucket.insert(&key, newest);
+        let (_node, mut client) = (world.start().await, world.connect());
+        assert_eq!(read(&mut client, 0).await, Ok(10));
+    });
+}
+
+#[test]
 fn quiet_topic_is_uploaded_within_the_age_limit_whatever_its_timestamps() {
     simulate(1, |mut world| async move {
         let (_node, mut client) = start_tiered(&mut world, TOPIC, "remote.log.copy.max.age.ms=20000").await;

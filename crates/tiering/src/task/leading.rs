@@ -16,6 +16,7 @@ use super::{ReplicaTask, wants_uploads};
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, Retention, SegmentId};
 use crate::status::{RemoteCount, RemoteSummary};
+use crate::store::RemotePartition;
 
 /// By this time after a failure or a change of the leader, the last write that was given up has arrived.
 const SWEEP_DELAY: Duration = Duration::from_mins(2);
@@ -63,6 +64,20 @@ impl Leadership {
     }
 }
 
+/// Whether the bucket has records again that the manifest takes for deleted. They were uploaded after tiering was turned
+/// off and on, and an operator may have put back the manifest of that moment.
+async fn has_later_upload(remote: &RemotePartition, manifest: &Manifest, log: &LocalLog) -> Result<bool, TieringError> {
+    if !manifest.skipped(log).is_empty() {
+        for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
+            // The index follows the records, so an interrupted upload has none.
+            if remote.store.bucket().get(&remote.index_key(segment)).await?.is_some() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 impl ReplicaTask {
     /// Returns whether more work is waiting.
     pub(super) async fn lead(&self, leadership: &mut Leadership) -> Result<bool, TieringError> {
@@ -104,7 +119,7 @@ impl ReplicaTask {
     async fn claim(&self, leadership: &mut Leadership) -> Result<bool, TieringError> {
         let (remote, _permit) = (self.replica.remote()?, self.replica.services.manifests.acquire().await);
         let (manifest, version) = remote.manifest().await?.unzip();
-        let (manifest, log) = (manifest.unwrap_or_default(), self.local_log(leadership)?);
+        let (mut manifest, log) = (manifest.unwrap_or_default(), self.local_log(leadership)?);
         if version.is_none() && log.start < log.local_base {
             return Err(TieringError::Missing(remote.manifest_key()));
         }
@@ -117,6 +132,9 @@ impl ReplicaTask {
         }
         if manifest.leader_epoch > leadership.epoch {
             return Err(TieringError::LaterLeader(manifest.leader_epoch));
+        }
+        if has_later_upload(&remote, &manifest, &log).await? {
+            manifest.forget_cleared();
         }
         let (former_end, epoch) = (manifest.offsets.end, leadership.epoch);
         self.write(leadership, manifest, version, |manifest| manifest.fit(&log, epoch)).await?;
