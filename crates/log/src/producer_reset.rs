@@ -30,6 +30,12 @@ pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Ve
 }
 
 impl PartitionLog {
+    /// Whether it knows a producer whose last record lies before `offset`. A reset from there on forgets all of these.
+    #[must_use]
+    pub fn knows_producer_before(&self, offset: Offset) -> bool {
+        self.producers.entries().any(|(_, producer)| producer.last().is_some_and(|batch| batch.last_offset < offset))
+    }
+
     /// Aborts the open transactions, and appends the batch after which no producer is known. Returns the number of
     /// these transactions.
     ///

@@ -250,9 +250,13 @@ impl Partition {
             RecordSource::Mirror => false,
             // An earlier leader may have replicated only the markers.
             RecordSource::Reset => end.0 > 0 && (last_epoch < Some(mirror.base_epoch) || !log.producers().is_empty()),
-            // An unclean leader may have missed the stop. A log without records may know only the times of producers.
+            // An unclean leader may have missed the stop, or have only some of its markers. A log without records may
+            // know only the times of producers.
             RecordSource::Producers | RecordSource::Markers => match last_epoch {
-                Some(last) => last < mirror.base_epoch,
+                Some(last) => {
+                    last < mirror.base_epoch
+                        || self.copied_end(mirror.base_epoch).is_some_and(|end| log.knows_producer_before(end))
+                }
                 None => {
                     log.producers().iter().map(|it| it.last_timestamp).max().is_some_and(|ms| ms < mirror.changed_at_ms)
                 }
@@ -265,6 +269,12 @@ impl Partition {
                 (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted);
             }
         }
+    }
+
+    /// Where the copied records end, if the log still has the last of them.
+    fn copied_end(&self, base_epoch: LeaderEpoch) -> Option<Offset> {
+        let (_, end) = self.reader().end_offset_for_epoch(LeaderEpoch(base_epoch.0 - 1))?;
+        self.reader().leader_epoch_at(end.plus(-1)).filter(|epoch| *epoch < base_epoch).map(|_| end)
     }
 
     fn recover_mirror(&self, log: &mut PartitionLog, cause: MirrorFailureCause, offset: Offset) -> io::Result<()> {

@@ -15,7 +15,7 @@ use dohle_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse,
 };
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, crc_is_right, records};
-use dohle_seams::Disk;
+use dohle_seams::{Disk, OpenMode};
 
 use super::site::{Answer, Partition, Site, until, wait_for};
 use crate::client::next_batch;
@@ -242,6 +242,16 @@ impl Site<'_> {
             log.append(self.world().disk(self.machine(node)).read_to_end(&path).unwrap().into());
         }
         log
+    }
+
+    /// Removes the last batch from the disk of a node that is down.
+    pub(super) fn lose_last_batch(&self, node: u8, partition: Partition) {
+        let (disk, path) =
+            (self.world().disk(self.machine(node)).clone(), self.segments(node, partition).pop().unwrap());
+        let mut bytes = Bytes::from(disk.read_to_end(&path).unwrap());
+        let mut sizes: Vec<_> = std::iter::from_fn(|| next_batch(&mut bytes)).map(|batch| batch.len() as u64).collect();
+        sizes.pop();
+        disk.open(&path, OpenMode::ReadWrite).unwrap().set_size(sizes.into_iter().sum()).unwrap();
     }
 
     /// Waits until all replicas are in sync, and returns their nodes.

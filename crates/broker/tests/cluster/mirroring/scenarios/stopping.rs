@@ -89,6 +89,27 @@ fn unclean_leader_that_lacks_the_reset_writes_its_own() {
 }
 
 #[test]
+fn unclean_leader_that_has_only_the_markers_writes_the_reset() {
+    simulate(3, [ONE, THREE], async |east, west| {
+        let [id, _] = mirror_producers(east, west, &[]).await;
+        let mut open = east.transactional_producer("writer", Versions::NEWEST).await;
+        east.send_in_transaction(&mut open, EVENTS, &["undecided"]).await.unwrap();
+        west.place(EVENTS, &[2, 3]).await;
+        west.wait_for_copy(east, EVENTS).await;
+        west.fail_over().await;
+        west.kill(3);
+        wait_for(async || west.placement(EVENTS).await, |it| it.as_ref().is_ok_and(|it| it.isr_nodes == [2])).await;
+        west.kill(2);
+        west.lose_last_batch(3, EVENTS);
+        let stored = west.stored(3, EVENTS, 0);
+        assert!(stored.has(&Content::Abort) && !stored.has(&Content::Reset));
+        west.start(3).await;
+        west.make_leader(EVENTS, 3, UNCLEAN).await;
+        assert_is_new(west, id, "new").await;
+    });
+}
+
+#[test]
 fn producers_wait_until_the_reset_is_committed() {
     simulate(4, [ONE, Layout { properties: "min.insync.replicas=2\n", ..THREE }], async |east, west| {
         mirror(east, west, &[], &["a"]).await;
