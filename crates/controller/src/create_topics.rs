@@ -14,6 +14,7 @@ use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord, TopicRecor
 use dohle_seams::RandomnessExt;
 
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mirrors::narrow_grants;
 use crate::mutation_quota::MutationQuota;
 use crate::new_partition::{NewPartition, check_replicas};
 use crate::partition_budget::Headroom;
@@ -80,7 +81,13 @@ pub(crate) fn create_topics(
     if request.validate_only {
         records.clear();
     } else {
-        for topic in topics.iter().filter(|topic| topic.error_code == ErrorCode::None.code()) {
+        let created = topics.iter().filter(|topic| topic.error_code == ErrorCode::None.code());
+        let names: Vec<&str> = created.clone().map(|topic| &*topic.name).collect();
+        match narrow_grants(context, &names, None) {
+            Ok(narrowing) => records.extend(narrowing),
+            Err(error) => return refuse_all(&error.message.unwrap_or_default()),
+        }
+        for topic in created {
             let partitions = topic.num_partitions;
             tracing::info!(topic = topic.name, topic_id = %topic.topic_id, partitions, "creating a topic");
         }

@@ -12,6 +12,7 @@ use dohle_protocol::records::metadata::MetadataRecord;
 
 use crate::create_topics::{CLUSTER_METADATA, NewTopic};
 use crate::decision::{ApiError, Context, Decision, RECORDS_MAX, TOO_MANY_RECORDS};
+use crate::mirrors::narrow_grants;
 use crate::mutation_quota::MutationQuota;
 use crate::partition_budget::Headroom;
 use crate::rebuild::await_first_election;
@@ -74,6 +75,7 @@ fn try_restore(
             _ => {}
         }
     }
+    topic.records.extend(narrow_grants(context, &[&request.name], None)?);
     tracing::warn!(topic = request.name, topic_id = %id, "restoring a topic from stray partitions");
     Ok(topic.records)
 }

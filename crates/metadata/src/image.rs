@@ -1,6 +1,7 @@
 //! The complete metadata of a cluster at one point in time.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use dohle_model::{BrokerId, PartitionIndex, TopicId, TopicName, colliding_name};
@@ -86,6 +87,12 @@ impl Image {
     /// The topics, ordered by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.topics.values()
+    }
+
+    /// The topics whose names begin with a prefix, ordered by name.
+    pub fn topics_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        let from_prefix = self.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from_prefix.map(|(_, topic)| topic).take_while(move |topic| topic.name.starts_with(prefix))
     }
 
     /// The number of topics.

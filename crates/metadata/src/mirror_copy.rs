@@ -22,6 +22,9 @@ impl MirrorCopy {
     /// The length of the longest key that is stored, in bytes.
     pub const KEY_LENGTH_MAX: usize = 4096;
 
+    /// The value in UpdateMirror with which a mirror takes over an ACL that this cluster has already.
+    pub const ADOPTED: &str = "adopted";
+
     /// Its key in the metadata and in UpdateMirror: fields between spaces, with `%25` for `%` and `%20` for a space.
     #[must_use]
     pub fn key(&self) -> String {

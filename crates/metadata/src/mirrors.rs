@@ -62,6 +62,8 @@ pub struct MirrorTopic {
     pub has_caught_up: bool,
     /// Whether diverged partitions recover by themselves until it has caught up, as confirmed for a reversal.
     pub may_truncate: bool,
+    /// Whether this cluster was its source before, and so has the originals of the other cluster's ACLs.
+    pub is_reversed: bool,
     /// Whether its own retention applies instead of the log start offsets of the source.
     pub has_own_retention: bool,
     /// The sum of the offsets at which the copied records end, once it is stopped. Otherwise -1.
@@ -83,6 +85,7 @@ impl MirrorTopic {
             complete_at_ms: self.complete_at_ms,
             has_caught_up: self.has_caught_up,
             may_truncate: self.may_truncate,
+            is_reversed: self.is_reversed,
             has_own_retention: self.has_own_retention,
             mirrored_end_sum: self.mirrored_end_sum,
         }
@@ -99,6 +102,7 @@ impl MirrorTopic {
             complete_at_ms: entry.complete_at_ms,
             has_caught_up: entry.has_caught_up,
             may_truncate: entry.may_truncate,
+            is_reversed: entry.is_reversed,
             has_own_retention: entry.has_own_retention,
             mirrored_end_sum: entry.mirrored_end_sum,
         })

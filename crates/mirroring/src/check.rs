@@ -125,7 +125,7 @@ impl Check {
         }
         let named = contact.metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic)));
         let topics: Selection<'_> = named.filter(|(name, _)| source.config().includes_topic(name)).collect();
-        let (reversible, _, group_count, ..) = tokio::join!(
+        let (compared, _, group_count, ..) = tokio::join!(
             biased;
             report.step(Error, "compare the two clusters", self.compare(&contact.metadata, &topics)),
             report.step(Error, "check the rights on topics", rights::check_topics(source, &topics, report)),
@@ -135,6 +135,7 @@ impl Check {
             report.step(Warning, "look for old message formats", formats::check(source, &topics, report)),
         );
         let field = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
+        let (reversible_topics, own_grant_count) = compared.unwrap_or_default();
         Some(CheckMirrorResponse {
             source_cluster_id: contact.metadata.cluster_id.clone(),
             source_version: product(&contact.versions),
@@ -142,7 +143,8 @@ impl Check {
             topic_count: field(topics.len()),
             partition_count: field(topics.values().map(|topic| topic.partitions.len()).sum()),
             group_count: field(group_count.unwrap_or(0)),
-            reversible_topics: reversible.unwrap_or_default(),
+            own_grant_count: field(own_grant_count),
+            reversible_topics,
             ..Default::default()
         })
     }
@@ -166,12 +168,13 @@ impl Check {
         Ok(Contact { metadata, versions: connection.versions().clone(), round_trip })
     }
 
-    /// Tries a round of copying the metadata, and returns the topics that can be reversed.
+    /// Tries a round of copying the metadata. Returns the topics that can be reversed, and the number of grants that
+    /// only this cluster has.
     async fn compare(
         &self,
         metadata: &MetadataResponse,
         topics: &Selection<'_>,
-    ) -> Result<Vec<reversal::ReversibleTopic>, StepError> {
+    ) -> Result<(Vec<reversal::ReversibleTopic>, usize), StepError> {
         let Self { name, here, source, report, .. } = self;
         let target = || SyncTarget { name, cluster_id: &here.cluster_id, config: &here.config, image: &here.image };
         let (mut others, mut reversible) = (metadata.clone(), Vec::new());
@@ -188,14 +191,15 @@ impl Check {
                 }
             }
         }
-        let preview = preview_metadata(source, target(), &others).await?;
+        let reversed = reversible.iter().map(|topic| topic.name.clone()).collect();
+        let preview = preview_metadata(source, target(), &others, reversed).await?;
         let is_new = !self.is_reversal && here.image.mirrors().get(name).is_none();
         if is_new && preview.topics.is_empty() && !topics.is_empty() {
             report.add(Error, "None of the selected topics can be mirrored.");
         }
         preview.findings.into_iter().for_each(|finding| report.add(finding.severity, finding.message));
         report.step(Warning, "check the users", logins::check(self, preview.principals)).await;
-        Ok(reversible)
+        Ok((reversible, preview.own_grant_count))
     }
 }
 

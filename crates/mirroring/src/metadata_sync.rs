@@ -58,6 +58,8 @@ pub(crate) struct MetadataPreview {
     pub(crate) principals: BTreeSet<String>,
     /// The topics that would follow the source.
     pub(crate) topics: BTreeSet<String>,
+    /// The number of grants on these topics that only this cluster has.
+    pub(crate) own_grant_count: usize,
 }
 
 /// Copies what has changed.
@@ -71,7 +73,7 @@ pub(crate) async fn sync_metadata(
 ) -> Result<MetadataReport, String> {
     let metadata = source.metadata(None).await.map_err(|error| error.to_string())?;
     let mut round = Round::new(target, source.config());
-    let mut plan = round.plan(source, &metadata).await?;
+    let mut plan = round.plan(source, &metadata, BTreeSet::new()).await?;
     if !plan.topics.is_empty() {
         // Settings are read by name, and so may be those of a topic that was created again meanwhile.
         let metadata = source.metadata(None).await.map_err(|error| error.to_string())?;
@@ -84,7 +86,8 @@ pub(crate) async fn sync_metadata(
     Ok(MetadataReport { findings: round.findings.into_vec() })
 }
 
-/// Reads and decides like [`sync_metadata`], but changes nothing. `metadata` has all topics of the source.
+/// Reads and decides like [`sync_metadata`], but changes nothing. `metadata` has the topics of the source, except for
+/// those that are about to be `reversed`.
 ///
 /// # Errors
 /// If the source does not answer.
@@ -92,11 +95,12 @@ pub(crate) async fn preview_metadata(
     source: &SourceCluster,
     target: SyncTarget<'_>,
     metadata: &MetadataResponse,
+    reversed: BTreeSet<String>,
 ) -> Result<MetadataPreview, String> {
     let mut round = Round::new(target, source.config());
-    let Plan { acls, mirrored, .. } = round.plan(source, metadata).await?;
-    let principals = acls.unwrap_or_default().principals;
-    Ok(MetadataPreview { findings: round.findings.into_vec(), principals, topics: mirrored })
+    let Plan { acls, mirrored, .. } = round.plan(source, metadata, reversed).await?;
+    let AclChanges { principals, own_grant_count, .. } = acls.unwrap_or_default();
+    Ok(MetadataPreview { findings: round.findings.into_vec(), principals, topics: mirrored, own_grant_count })
 }
 
 /// The differences between the clusters.
@@ -136,9 +140,15 @@ impl<'a> Round<'a> {
         self.target.image.mirrors().copies(self.target.name).filter_map(MirrorCopy::from_key)
     }
 
-    async fn plan(&mut self, source: &SourceCluster, metadata: &MetadataResponse) -> Result<Plan, String> {
+    async fn plan(
+        &mut self,
+        source: &SourceCluster,
+        metadata: &MetadataResponse,
+        reversed: BTreeSet<String>,
+    ) -> Result<Plan, String> {
         let returning = self.returning_topics(read_source_mirrors(source).await.map_err(|error| error.to_string())?);
-        let Selection { mut active, mirrored } = self.select_topics(metadata, &returning);
+        let Selection { mut active, mut mirrored } = self.select_topics(metadata, &returning);
+        mirrored.extend(reversed);
         let mut plan = Plan { acls: Some(AclChanges::default()), mirrored, ..Plan::default() };
         let mut answers = reading::topic_configs(source, active.keys().cloned().collect());
         while let Some(results) = answers.next().await {

@@ -156,6 +156,11 @@ impl Acls {
         })
     }
 
+    /// The ACLs that apply to one resource.
+    pub fn for_resource<'a>(&'a self, resource: ResourceType, name: &'a str) -> impl Iterator<Item = &'a Acl> {
+        self.matching(resource, name).flat_map(ResourceAcls::iter)
+    }
+
     /// The ACLs for all resources of a type, whatever their names.
     pub(crate) fn of_type(&self, resource: ResourceType) -> impl Iterator<Item = &ResourceAcls> {
         let names = self.by_resource.get(&resource);

@@ -70,6 +70,10 @@ impl ResourceAcls {
         acls.is_some_and(|acls| acls.iter().any(|other| **other == *acl))
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Acl> {
+        self.0.values().flat_map(|by_host| by_host.values()).flatten().map(|acl| &**acl)
+    }
+
     /// The ACLs that concern a client. Those for networks count only `with_networks`.
     pub(crate) fn of_client<'a>(
         &'a self,

@@ -59,6 +59,8 @@ pub struct MirrorCheck {
     pub partition_count: i32,
     /// The number of groups whose offsets would be copied.
     pub group_count: i32,
+    /// The number of grants on these topics that the source lacks.
+    pub own_grant_count: i32,
     /// What stands in the way, or deserves attention.
     pub findings: Vec<MirrorRemark>,
     /// The topics that a reversal can take.
@@ -117,6 +119,7 @@ impl Admin {
             topic_count: response.topic_count,
             partition_count: response.partition_count,
             group_count: response.group_count,
+            own_grant_count: response.own_grant_count,
             findings: response.findings.into_iter().map(|it| MirrorRemark::new(it.severity, it.message)).collect(),
             reversible_topics: response.reversible_topics,
         })

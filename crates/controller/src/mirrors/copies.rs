@@ -10,9 +10,10 @@ use dohle_protocol::messages::alter_client_quotas_request::OpData;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::mirrors::MirrorState;
 use dohle_protocol::records::metadata::mirror_record::CopyEntry;
-use dohle_protocol::records::metadata::{MirrorRecord, RemoveAccessControlEntryRecord};
+use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord};
 use dohle_security::Acl;
 
+use super::grants::foreign_topic;
 use super::{Change, Mirror, invalid};
 use crate::access_changes::create_acls;
 use crate::config_changes::checked_records;
@@ -40,11 +41,15 @@ pub(super) fn change(
     if !is_copied && present.as_deref() == value {
         return Ok(Vec::new());
     }
-    if !is_copied && present.is_some() {
+    let adopts = matches!(copy, MirrorCopy::Acl(_)) && value == Some(MirrorCopy::ADOPTED);
+    if !is_copied && present.is_some() && !adopts {
         return Err(invalid("It has been set in this cluster."));
     }
     let mut records = match copy {
-        MirrorCopy::Acl(acl) if value.is_some() => add_acl(context, acl)?,
+        MirrorCopy::Acl(acl) if value.is_some() => match foreign_topic(image, name, acl) {
+            Some(topic) => return Err(invalid(format!("It covers the topic {}, which is new here.", topic.name))),
+            None => add_acl(context, acl)?,
+        },
         MirrorCopy::Acl(acl) => {
             let ids = acl_ids.get_or_init(|| image.acls().iter().map(|(id, acl)| (acl.clone(), id)).collect());
             tracing::info!(mirror = name, acl = copy.to_string(), "removing a copied ACL");
@@ -62,8 +67,7 @@ pub(super) fn change(
         }
     };
     if is_copied != value.is_some() {
-        let copies = vec![CopyEntry { mirror_name: name.clone(), key, is_removed: is_copied }];
-        records.push(MirrorRecord { copies, ..Default::default() }.into());
+        records.push(copy_record(name, key, is_copied));
     }
     if !is_copied && headroom.check(&records).is_err() {
         return Err(invalid("The memory.limit.bytes of a node leaves no room for more metadata."));
@@ -71,7 +75,13 @@ pub(super) fn change(
     Ok(records)
 }
 
-fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
+/// Notes that a mirror has added a copy, or has removed it.
+pub(super) fn copy_record(mirror: &str, key: String, is_removed: bool) -> MetadataRecord {
+    let copies = vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed }];
+    MirrorRecord { copies, ..Default::default() }.into()
+}
+
+pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {
     let creation = AclCreation {
         resource_type: acl.resource.code(),
         resource_name: acl.name.clone(),

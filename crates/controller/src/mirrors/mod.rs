@@ -4,6 +4,7 @@
 mod alter;
 mod copies;
 mod failures;
+mod grants;
 mod restrictions;
 mod states;
 mod topics;
@@ -16,6 +17,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::MetadataRecord;
 
 pub(crate) use self::alter::alter_mirror;
+pub(crate) use self::grants::narrow_grants;
 pub use self::restrictions::MirrorConfigs;
 pub(crate) use self::restrictions::check_new_partitions;
 pub(crate) use self::states::pause_all;

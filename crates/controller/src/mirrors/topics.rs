@@ -12,7 +12,7 @@ use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use super::states::{raising_record, set_read_only, topic_record};
-use super::{Change, Mirror, invalid};
+use super::{Change, Mirror, invalid, narrow_grants};
 use crate::config_changes::checked_records;
 use crate::create_partitions::new_partitions;
 use crate::create_topics::NewTopic;
@@ -53,6 +53,7 @@ fn new_entry(mirror: &Mirror, name: &str, source: (Uuid, i32), now_ms: i64) -> R
         complete_at_ms: now_ms,
         has_caught_up: false,
         may_truncate: false,
+        is_reversed: false,
         has_own_retention: mirror.config.has_own_retention(),
         mirrored_end_sum: -1,
     })
@@ -127,6 +128,7 @@ fn create(
     }
     records.push(topic_record(TopicId(id), &entry));
     headroom.check(&records)?;
+    records.extend(narrow_grants(context, &[&copied.name], Some(&mirror.stored.name))?);
     tracing::info!(mirror = mirror.stored.name, topic = copied.name, topic_id = %id, "creating a mirror topic");
     Ok(records)
 }
@@ -185,6 +187,6 @@ pub(super) fn reverse(
     let source = (asked.source_topic_id, asked.source_leader_epoch.max(asked.source_base_epoch));
     let entry = new_entry(mirror, &topic.name, source, now_ms)?;
     let complete_at_ms = asked.stopped_at_ms.min(now_ms);
-    records.push(raising_record(topic.id, &MirrorTopic { complete_at_ms, may_truncate, ..entry }));
+    records.push(raising_record(topic.id, &MirrorTopic { complete_at_ms, may_truncate, is_reversed: true, ..entry }));
     Ok(records)
 }

@@ -79,6 +79,8 @@ impl Volume {
 /// The ACLs that a mirror is to have. New ones that do not fit are omitted, so that revocations still follow.
 pub(super) struct WantedAcls<'a> {
     pub(super) acls: BTreeSet<Acl>,
+    /// Those among them that this cluster has, and that follow the source from now on.
+    pub(super) adopted: BTreeSet<Acl>,
     /// The kinds of which some did not fit.
     pub(super) omitted: BTreeSet<Permission>,
     copied: &'a BTreeSet<Acl>,
@@ -89,7 +91,8 @@ pub(super) struct WantedAcls<'a> {
 impl<'a> WantedAcls<'a> {
     pub(super) fn new(copied: &'a BTreeSet<Acl>) -> Self {
         let stored = copied.iter().fold(Volume::default(), Volume::with);
-        Self { acls: BTreeSet::new(), omitted: BTreeSet::new(), copied, stored, offered: Volume::default() }
+        let (acls, adopted, omitted, offered) = Default::default();
+        Self { acls, adopted, omitted, copied, stored, offered }
     }
 
     pub(super) fn insert(&mut self, acl: Acl) -> Result<(), String> {

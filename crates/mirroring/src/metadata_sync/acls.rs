@@ -29,6 +29,8 @@ pub(super) struct AclChanges {
     pub(super) removed_denials: Vec<ChangedCopy>,
     /// The kinds of which some are missing here for lack of room.
     pub(super) omitted: BTreeSet<Permission>,
+    /// The number of grants on mirror topics that the source lacks, and that the mirror has not added.
+    pub(super) own_grant_count: usize,
     /// Those with a copied grant afterwards.
     pub(super) principals: BTreeSet<String>,
 }
@@ -38,6 +40,8 @@ pub(super) struct AclChanges {
 struct Topics<'a> {
     /// They follow the source, or are about to be created.
     mirrored: BTreeSet<Names<'a>>,
+    /// Those among them that the source has once copied from here.
+    reversed: BTreeSet<Names<'a>>,
     /// They are stopped, or the source no longer has them.
     detached: BTreeSet<Names<'a>>,
     /// The stopped ones among these.
@@ -144,20 +148,25 @@ impl Round<'_> {
             if entry.is_some() { &mut topics.detached } else { &mut topics.foreign }.insert(name);
             topics.stopped.extend(entry.filter(|entry| !entry.state.follows_source()).map(|_| name));
         }
+        let reversed = image.mirrors().topics_of(self.target.name).filter(|(_, entry)| entry.is_reversed);
+        let reversed = reversed.filter_map(|(id, _)| Some(Names::one(image.topic_by_id(id)?.name.as_str())));
+        topics.reversed = reversed.filter(|name| topics.mirrored.contains(name)).collect();
         let copies = self.copies().filter_map(|copy| if let MirrorCopy::Acl(acl) = copy { Some(acl) } else { None });
         let copied: BTreeSet<Acl> = copies.collect();
         let mut wanted = WantedAcls::new(&copied);
         self.want_topic_acls(source, &copied, &topics, &mut wanted)?;
         self.want_other_acls(source, &copied, &topics, &mut wanted)?;
-        let WantedAcls { acls: wanted, omitted, .. } = wanted;
+        let WantedAcls { acls: wanted, adopted, omitted, .. } = wanted;
         if !omitted.is_empty() {
             let message = "Some ACLs are too long or too many to be copied. Add those for prefixes and for * here, so \
                            that they need no copy for each topic.";
             self.findings.add(Error, message);
         }
+        let mut own_grant_count = 0;
         // After a reversal, this may be a right that was revoked in the other cluster.
         for acl in image.acls().iter().map(|(_, acl)| acl).filter(is_for_topics).filter(|acl| !is_denial(acl)) {
             if !wanted.contains(acl) && !copied.contains(acl) && Names::of(acl).includes_any(&topics.mirrored) {
+                own_grant_count += 1;
                 let own = MirrorCopy::Acl(acl.clone());
                 let message =
                     format!("The {own} exists only here, and covers mirror topics. Remove it if it was revoked.");
@@ -177,8 +186,12 @@ impl Round<'_> {
         }
         let change = |acl: &Acl, value| ChangedCopy { key: MirrorCopy::Acl(acl.clone()).key(), value };
         let added = |denies| {
-            let missing = wanted.iter().filter(|acl| is_denial(acl) == denies && !image.acls().contains(acl));
-            missing.map(|acl| change(acl, Some(String::new()))).collect()
+            let missing = wanted.iter().filter(|acl| !image.acls().contains(acl)).map(|acl| (acl, ""));
+            let added = missing.chain(adopted.iter().map(|acl| (acl, MirrorCopy::ADOPTED)));
+            added
+                .filter(|(acl, _)| is_denial(acl) == denies)
+                .map(|(acl, it)| change(acl, Some(it.to_owned())))
+                .collect()
         };
         let removed = |denies| {
             copied.difference(&wanted).filter(|acl| is_denial(acl) == denies).map(|acl| change(acl, None)).collect()
@@ -189,6 +202,7 @@ impl Round<'_> {
             removed_grants: removed(false),
             removed_denials: removed(true),
             omitted,
+            own_grant_count,
             principals: wanted.iter().filter(|acl| !is_denial(acl)).map(|acl| acl.principal.clone()).collect(),
         })
     }
@@ -216,6 +230,11 @@ impl Round<'_> {
             let is_kept = present.contains(acl) && (fits || !copied.contains(acl));
             if is_kept || (fits && takes_new_acls(&names)) {
                 wanted.insert(acl.clone())?;
+                // Otherwise the original of a grant would outlast its revocation in the other cluster.
+                let is_original = is_kept && !is_denial(acl) && names.includes_any(&topics.reversed);
+                if is_original && fits && takes_new_acls(&names) && !copied.contains(acl) && wanted.acls.contains(acl) {
+                    wanted.adopted.insert(acl.clone());
+                }
                 continue;
             }
             names.select(&parts).try_for_each(|part| wanted.insert(part.narrow(acl)))?;

@@ -186,6 +186,20 @@ impl Cluster {
         self.controller.lock().create_topics(&request, &Requester::Node, Duration::ZERO);
     }
 
+    fn create_own_acl(&self, text: &str) {
+        let Acl { resource, pattern, name, principal, host, operation, permission } = acl(text);
+        let creation = AclCreation {
+            resource_type: resource.code(),
+            resource_name: name,
+            resource_pattern_type: pattern.code(),
+            principal,
+            host,
+            operation: operation.code(),
+            permission_type: permission.code(),
+        };
+        self.controller.lock().create_acls(&CreateAclsRequest { creations: vec![creation] });
+    }
+
     fn image(&self) -> Image {
         self.controller.lock().image().clone()
     }
@@ -328,18 +342,42 @@ fn revocations_follow_while_an_acl_does_not_fit() {
 }
 
 #[test]
+fn new_topic_of_this_cluster_is_never_covered_by_a_copied_grant() {
+    let cluster = Cluster::new(&[]);
+    let grants = ["allow bob read topic *", "allow eve read topic o~", "allow eve read topic own"];
+    cluster.round(&source(&["a", "other"], &grants));
+    let added = cluster.requests.lock().remove(0);
+    cluster.assert_acls(&grants);
+    cluster.create_own_topic();
+    let narrowed = ["allow bob read topic a", "allow bob read topic other", "allow eve read topic other"];
+    cluster.assert_acls(&narrowed);
+    // A round that has begun before the topic existed.
+    let refusals = cluster.controller.lock().update_mirror(&added, Duration::ZERO).refusals;
+    assert_eq!(refusals.iter().filter(|it| it.message.contains("covers the topic own")).count(), 3, "{refusals:?}");
+    cluster.assert_acls(&narrowed);
+    cluster.settle(&source(&["a", "other"], &[]));
+    cluster.assert_acls(&[]);
+}
+
+#[test]
+fn revocation_reaches_the_original_of_a_grant_after_a_reversal() {
+    let (cluster, grants) = (Cluster::new(&[]), ["allow bob read topic o~", "allow eve read topic own"]);
+    cluster.create_own_topic();
+    grants.iter().for_each(|grant| cluster.create_own_acl(grant));
+    let (topic_id, source_topic_id) = (cluster.image().topic("own").unwrap().id.0, Uuid([1; 16]));
+    let topic =
+        AlteredTopic { name: "own".to_owned(), topic_id, source_topic_id, source_base_epoch: 9, ..Default::default() };
+    cluster.alter(MirrorOperation::Reverse, AlterMirrorRequest { topics: Some(vec![topic]), ..Default::default() });
+    assert!(cluster.settle(&source(&["own"], &grants[..1])).contains("exists only here"));
+    cluster.assert_acls(&grants);
+    cluster.settle(&source(&["own"], &[]));
+    cluster.assert_acls(&grants[1..]);
+}
+
+#[test]
 fn grant_that_the_mirror_has_not_added_stays_and_is_reported() {
     let cluster = Cluster::new(&[]);
-    let creation = AclCreation {
-        resource_type: ResourceType::Topic.code(),
-        resource_name: "a".to_owned(),
-        resource_pattern_type: PatternType::Literal.code(),
-        principal: "User:bob".to_owned(),
-        host: "*".to_owned(),
-        operation: Operation::Read.code(),
-        permission_type: Permission::Allow.code(),
-    };
-    cluster.controller.lock().create_acls(&CreateAclsRequest { creations: vec![creation] });
+    cluster.create_own_acl("allow bob read topic a");
     assert!(!cluster.settle(&source(&["a"], &["allow bob read topic a"])).contains("exists only here"));
     assert!(cluster.settle(&source(&["a"], &[])).contains("exists only here"));
     cluster.assert_acls(&["allow bob read topic a"]);

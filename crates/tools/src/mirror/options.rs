@@ -162,6 +162,10 @@ pub(super) struct ReverseOptions {
     /// Delete the records that the other cluster never got; without this, such records are only counted
     #[arg(long)]
     pub(super) truncate: bool,
+
+    /// Go on although this cluster grants rights on the topics that the other one does not
+    #[arg(long)]
+    pub(super) keep_grants: bool,
 }
 
 #[derive(Debug, Args)]

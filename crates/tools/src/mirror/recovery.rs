@@ -7,7 +7,7 @@ use dohle_client::Admin;
 use dohle_client::admin::mirrors::{
     CheckPurpose, MirrorFailureCause, MirrorOperation, PartitionFailure, ReversibleTopic, TopicSelection,
 };
-use dohle_client::admin::{Execution, OffsetSpec};
+use dohle_client::admin::{Execution, OffsetSpec, counted};
 
 use super::creation::{pass_check, raise_version};
 use super::description::show_table;
@@ -70,13 +70,21 @@ fn span(start: i64, end: i64) -> String {
     if start < end { format!("{start} to {}", end - 1) } else { "none".to_owned() }
 }
 
-pub(super) async fn reverse(admin: &Admin, ReverseOptions { definition, truncate }: &ReverseOptions) -> Ended {
+pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
+    let ReverseOptions { definition, truncate, keep_grants } = options;
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
     let topics = &check.reversible_topics;
     if topics.is_empty() {
         return Err(Failure::text("The other cluster has no stopped copy of a selected topic that is writable here."));
+    }
+    if check.own_grant_count > 0 && !keep_grants {
+        return Err(Failure::text(format!(
+            "Nothing was changed, because {} here may have been revoked in the other cluster. Remove what was revoked \
+             with kafka-acls, and add --keep-grants for the rest.",
+            counted(check.own_grant_count, "ACL")
+        )));
     }
     let uncopied = count_uncopied(admin, topics).await?;
     if !uncopied.is_empty() {
