@@ -1,10 +1,10 @@
 //! The coordinator's view of the cluster's metadata.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use dohle_model::{PartitionIndex, TopicId, TopicName};
+use dohle_protocol::mirrors::Truncations;
 
 use crate::config::{GroupSettings, StreamsSettings};
 
@@ -48,18 +48,6 @@ pub enum Mirroring {
     StoppedAt(i64),
 }
 
-/// A mirror has removed the last records of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Truncation {
-    /// The new end.
-    pub offset: i64,
-    /// When this broker learnt of it, in milliseconds since 1970. Later commits refer to other records.
-    pub at_ms: i64,
-}
-
-/// The last truncation of each partition.
-pub type Truncations = BTreeMap<(TopicId, PartitionIndex), Truncation>;
-
 /// Looks up topics and settings. Implemented by the broker, which reports changes with
 /// [`GroupCoordinator::on_metadata_changed`](crate::GroupCoordinator::on_metadata_changed).
 pub trait ClusterView: Send + Sync + 'static {
@@ -77,9 +65,9 @@ pub trait ClusterView: Send + Sync + 'static {
     fn share_group_settings(&self, group_id: &str) -> GroupSettings;
     /// Returns the effective settings of a streams group.
     fn streams_group_settings(&self, group_id: &str) -> StreamsSettings;
-    /// Returns the truncations that this broker has seen.
-    fn truncations(&self) -> Arc<Truncations> {
-        Arc::default()
+    /// Returns where and when mirrors have truncated partitions.
+    fn truncations(&self) -> Truncations {
+        Truncations::new()
     }
     /// Returns `None` for a topic that was never mirrored.
     fn mirroring(&self, _id: TopicId) -> Option<Mirroring> {

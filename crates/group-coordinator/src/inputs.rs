@@ -16,6 +16,7 @@ use dohle_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use dohle_protocol::messages::{
     HeartbeatRequest, JoinGroupResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupResponse,
 };
+use dohle_protocol::mirrors::Truncations;
 
 use crate::classic::join::Join;
 use crate::classic::member::Member;
@@ -56,8 +57,8 @@ pub(crate) enum GroupRequest {
     CopyOffsets(Vec<Commit>, TopicFilter, Responder<Vec<ErrorCode>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
-    /// The cluster has further truncations.
-    Truncated(Responder<()>),
+    /// The cluster has these further truncations.
+    Truncated(Arc<Truncations>, Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),
     BackUpOffsets(Responder<Bytes>),
     DeleteOffsets(OffsetDeleteRequest, Responder<OffsetDeleteResponse>),

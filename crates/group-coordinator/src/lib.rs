@@ -37,9 +37,7 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use cluster_view::{
-    ClusterView, FixedCluster, KnownTopic, MetadataChange, Mirroring, TopicFilter, Truncation, Truncations,
-};
+pub use cluster_view::{ClusterView, FixedCluster, KnownTopic, MetadataChange, Mirroring, TopicFilter};
 pub use config::{GroupCoordinatorConfig, GroupSettings, MigrationPolicy, StreamsSettings};
 pub use consumer::assignors::Assignor;
 pub use error::GroupError;

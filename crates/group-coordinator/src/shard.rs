@@ -200,7 +200,7 @@ impl ShardState {
                 _ => self.consumer_groups.draft(&self.groups, context, &id).restart_all_sessions(context.effects),
             }
         }
-        self.offsets.follow_truncations(context);
+        self.offsets.follow_truncations(context, &context.cluster.truncations());
         schedule_expiry(context);
     }
 
@@ -264,8 +264,8 @@ impl ShardState {
                 offsets.expire(groups, context, &topics);
                 context.effects.reply_at_once(responder, ());
             }
-            GroupRequest::Truncated(responder) => {
-                offsets.follow_truncations(context);
+            GroupRequest::Truncated(truncations, responder) => {
+                offsets.follow_truncations(context, &truncations);
                 context.effects.reply_at_once(responder, ());
             }
             GroupRequest::Fetch(fetch, responder) => {
@@ -342,7 +342,7 @@ impl ShardState {
                 streams_groups.initial_delay_ended(groups, context, &group_id);
             }
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
-            GroupTimer::Truncations => offsets.follow_truncations(context),
+            GroupTimer::Truncations => offsets.follow_truncations(context, &context.cluster.truncations()),
             GroupTimer::Expiry => {
                 offsets.expire(groups, context, &BTreeSet::new());
                 schedule_expiry(context);

@@ -4,19 +4,23 @@
 use std::collections::BTreeMap;
 
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
-use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState, Truncation, Truncations};
 use dohle_protocol::records::metadata::mirror_record::{
-    ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry,
+    ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry, TruncationEntry,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::features::has_mirrors;
-use crate::{Image, Replay, ReplayError};
+use crate::{Delta, Image, Replay, ReplayError};
 
 /// How far the leader epochs of a mirror topic begin ahead of those of its source. They are raised again once half of
 /// that distance is left.
 pub const EPOCH_DISTANCE: i32 = 100_000;
+
+/// The number of truncations that a partition keeps apart. Earlier ones count as one, so a group that has been idle
+/// since then may read records again.
+const TRUNCATIONS_MAX: usize = 8;
 
 /// A mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,6 +153,8 @@ pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, MirrorImage>,
     topics: RedBlackTreeMapSync<TopicId, MirrorTopic>,
     failures: RedBlackTreeMapSync<(TopicId, PartitionIndex), MirrorFailure>,
+    /// In ascending order of their ends. They outlast the mirror, because a coordinator may be down until then.
+    truncations: RedBlackTreeMapSync<(TopicId, PartitionIndex), Vec<Truncation>>,
     copies: RedBlackTreeMapSync<String, RedBlackTreeSetSync<String>>,
     read_only: RedBlackTreeSetSync<TopicId>,
 }
@@ -199,6 +205,12 @@ impl Mirrors {
         self.last_failure(id, index).filter(|failure| failure.recovery_epoch.is_none())
     }
 
+    /// Where and when recoveries have truncated partitions.
+    #[must_use]
+    pub fn truncations(&self) -> Truncations {
+        self.truncations.iter().map(|(key, truncations)| (*key, truncations.clone())).collect()
+    }
+
     /// The keys of the ACLs, quotas and settings that a mirror has added, and so may remove.
     pub fn copies(&self, name: &str) -> impl Iterator<Item = &str> {
         self.copies.get(name).into_iter().flatten().map(String::as_str)
@@ -227,6 +239,9 @@ impl Mirrors {
         let mirrors = self.all().map(move |it| MirrorRecord { mirrors: vec![it.to_entry()], ..none() });
         let topics = self.topics().map(move |(id, it)| MirrorRecord { topics: vec![it.to_entry(id)], ..none() });
         let failures = self.failures.iter().map(|((id, index), it)| it.to_entry(*id, *index));
+        let truncations = self.truncations.iter().flat_map(|((id, index), truncations)| {
+            truncations.iter().map(|truncation| truncation_record(*id, *index, *truncation))
+        });
         let copies = self.copies.iter().flat_map(|(name, keys)| {
             keys.iter().map(|key| CopyEntry { mirror_name: name.clone(), key: key.clone(), is_removed: false })
         });
@@ -234,6 +249,7 @@ impl Mirrors {
         mirrors
             .chain(topics)
             .chain(failures.map(move |it| MirrorRecord { failures: vec![it], ..none() }))
+            .chain(truncations)
             .chain(copies.map(move |it| MirrorRecord { copies: vec![it], ..none() }))
             .chain(read_only.map(move |it| MirrorRecord { read_only_topics: vec![it], ..none() }))
             .map(MetadataRecord::from)
@@ -274,10 +290,47 @@ impl Mirrors {
         Some(())
     }
 
+    fn add_truncation(&mut self, entry: &TruncationEntry) -> Option<()> {
+        let key = (TopicId(entry.topic_id), PartitionIndex(entry.partition_index));
+        self.topic(key.0)?;
+        let mut truncations = self.truncations.get(&key).cloned().unwrap_or_default();
+        // The times ascend even if the clock of a controller is behind that of its predecessor.
+        let at_ms = truncations.last().map_or(entry.at_ms, |last| entry.at_ms.max(last.at_ms.saturating_add(1)));
+        truncations.retain(|earlier| earlier.end.0 < entry.end_offset);
+        truncations.push(Truncation { end: Offset(entry.end_offset), at_ms });
+        if truncations.len() > TRUNCATIONS_MAX {
+            truncations[0].at_ms = truncations.remove(1).at_ms;
+        }
+        self.truncations.insert_mut(key, truncations);
+        Some(())
+    }
+
     fn remove_failures(&mut self, id: TopicId) {
         for (index, _) in self.clone().last_failures(id) {
             self.failures.remove_mut(&(id, index));
         }
+    }
+}
+
+/// The record that notes a truncation.
+#[must_use]
+pub fn truncation_record(id: TopicId, index: PartitionIndex, Truncation { end, at_ms }: Truncation) -> MirrorRecord {
+    let entry = TruncationEntry { topic_id: id.0, partition_index: index.0, end_offset: end.0, at_ms };
+    MirrorRecord { truncations: vec![entry], ..Default::default() }
+}
+
+impl Delta {
+    /// The truncations that it adds.
+    #[must_use]
+    pub fn new_truncations(&self) -> Truncations {
+        let (before, after) = (&self.from.mirrors.truncations, &self.to.mirrors.truncations);
+        let changed = after.iter().take_while(|_| self.touched.mirrors).filter_map(|(key, truncations)| {
+            let known = before.get(key).and_then(|known| known.last());
+            let is_new = |truncation: &&Truncation| known.is_none_or(|known| truncation.at_ms > known.at_ms);
+            let added: Vec<_> = truncations.iter().filter(is_new).copied().collect();
+            (!added.is_empty()).then_some((*key, added))
+        });
+        changed.collect()
     }
 }
 
@@ -311,6 +364,9 @@ impl Replay {
         }
         for entry in &record.failures {
             self.to.mirrors.set_failure(entry).ok_or(impossible("Failures"))?;
+        }
+        for entry in &record.truncations {
+            self.to.mirrors.add_truncation(entry).ok_or(impossible("Truncations"))?;
         }
         for CopyEntry { mirror_name, key, is_removed } in &record.copies {
             let keys = self.to.mirrors.copies.get_mut(mirror_name).ok_or(impossible("Copies"))?;
@@ -355,6 +411,9 @@ impl Replay {
     pub(crate) fn end_mirror_topic(&mut self, id: TopicId) {
         let mirrors = &mut self.to.mirrors;
         mirrors.remove_failures(id);
+        for (key, _) in mirrors.truncations.clone().range((id, PartitionIndex(0))..=(id, PartitionIndex(i32::MAX))) {
+            mirrors.truncations.remove_mut(key);
+        }
         self.touched.mirrors |= mirrors.topics.remove_mut(&id) | mirrors.read_only.remove_mut(&id);
     }
 }

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use dohle_metadata::dohle_state::PartitionKey;
-use dohle_model::{BrokerId, Offset, TopicId};
+use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
@@ -33,9 +32,6 @@ pub trait Destination: Debug + Send + Sync {
 
     /// Commits the offsets of groups that this broker coordinates. Returns the groups for which that has failed.
     fn copy_offsets(&self, groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>>;
-
-    /// Moves offsets back to the new ends of partitions, if they were committed by a time in milliseconds since 1970.
-    fn on_truncated(&self, ends: Vec<(PartitionKey, Offset)>, at_ms: i64);
 
     /// Lets this broker remove expired offsets of topics for which all that the source has were just copied.
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()>;

@@ -14,7 +14,7 @@ use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_response::PartitionProgress;
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse};
-use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
+use dohle_protocol::mirrors::MirrorState;
 use dohle_replication::{MirrorProgress, ReplicaManager};
 use dohle_seams::Environment;
 use parking_lot::Mutex;
@@ -112,19 +112,11 @@ impl LocalMirror {
         }
     }
 
-    /// Takes committed offsets along when a recovery moves the end of a partition back.
-    pub(crate) fn follow_recoveries(&self, Delta { from, to, .. }: &Delta) {
-        let mut ends = Vec::new();
-        for (id, _) in to.mirrors().topics_of(&self.name) {
-            let truncations = to.mirrors().last_failures(id).filter(|(index, failure)| {
-                matches!(failure.cause, MirrorFailureCause::Diverged | MirrorFailureCause::Compacted)
-                    && failure.recovery_epoch > from.mirrors().last_failure(id, *index).and_then(|it| it.recovery_epoch)
-            });
-            ends.extend(truncations.map(|(index, failure)| ((id, index), failure.recovery_offset)));
-        }
-        if !ends.is_empty() {
-            self.truncated_at.store(to.metadata_offset(), Ordering::SeqCst);
-            self.broker.destination.on_truncated(ends, self.broker.environment.clock.now_ms());
+    /// Refuses the copies of offsets that were decided before a truncation.
+    pub(crate) fn follow_truncations(&self, delta: &Delta) {
+        let is_own = |id| delta.to.mirrors().topic(id).is_some_and(|topic| topic.mirror_name == self.name);
+        if delta.new_truncations().keys().any(|(id, _)| is_own(*id)) {
+            self.truncated_at.store(delta.to.metadata_offset(), Ordering::SeqCst);
         }
     }
 

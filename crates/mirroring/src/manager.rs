@@ -143,8 +143,8 @@ impl MirrorManager {
                 }
                 mirror.coordinate();
             }
-            if let Some(delta) = delta.filter(|delta| delta.touched.mirrors()) {
-                mirror.local.follow_recoveries(delta);
+            if let Some(delta) = delta {
+                mirror.local.follow_truncations(delta);
             }
             mirror.local.wake();
         }

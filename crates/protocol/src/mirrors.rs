@@ -1,4 +1,28 @@
-//! The codes in the requests and in the metadata record of mirrors. The code 0 stands for none.
+//! The values in the requests and in the metadata record of mirrors. The code 0 stands for none.
+
+use std::collections::BTreeMap;
+
+use dohle_model::{Offset, PartitionIndex, TopicId};
+
+/// A mirror has removed the last records of a partition, and other records may get their offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Truncation {
+    /// The new end.
+    pub end: Offset,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: i64,
+}
+
+impl Truncation {
+    /// The offset from which a partition has lost the records that it had at a time, if it has lost any.
+    #[must_use]
+    pub fn end_since(truncations: &[Self], at_ms: i64) -> Option<Offset> {
+        truncations.iter().filter(|truncation| truncation.at_ms >= at_ms).map(|truncation| truncation.end).min()
+    }
+}
+
+/// The truncations of each partition that has any.
+pub type Truncations = BTreeMap<(TopicId, PartitionIndex), Vec<Truncation>>;
 
 macro_rules! codes {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $code:literal, $text:literal;)* }) => {

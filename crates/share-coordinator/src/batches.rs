@@ -1,5 +1,8 @@
 //! The delivery states of the offsets of a share partition, and how a change is combined with them.
 
+/// The delivery states acknowledged and archived.
+const COMPLETE: [i8; 2] = [2, 4];
+
 /// Consecutive offsets with the same delivery state and count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
@@ -63,6 +66,21 @@ impl StateBatches {
     pub(crate) fn update(&mut self, changes: &Self, start_offset: i64) {
         changes.0.iter().for_each(|batch| self.add(*batch));
         self.remove_below(start_offset);
+    }
+
+    /// Removes the offsets from `end` on.
+    pub(crate) fn remove_from(&mut self, end: i64) {
+        self.0.retain(|batch| batch.first_offset < end);
+        if let Some(last) = self.0.last_mut() {
+            last.last_offset = last.last_offset.min(end - 1);
+        }
+    }
+
+    /// The number of offsets whose delivery is complete.
+    pub(crate) fn complete_count(&self) -> i32 {
+        let complete = self.0.iter().filter(|batch| COMPLETE.contains(&batch.delivery_state));
+        let counts = complete.map(|batch| batch.last_offset.abs_diff(batch.first_offset).saturating_add(1));
+        i32::try_from(counts.fold(0, u64::saturating_add)).unwrap_or(i32::MAX)
     }
 
     fn remove_below(&mut self, start_offset: i64) {

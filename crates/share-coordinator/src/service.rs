@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use dohle_coordinator_runtime::{CoordinatorRuntime, PartitionLogs, ReplyFuture, RuntimeConfig};
 use dohle_model::LeaderEpoch;
+use dohle_protocol::mirrors::Truncations;
 use dohle_seams::Environment;
 
 use crate::shard::{Operation, ShareRequest, ShareShard, StateResponder};
@@ -133,6 +134,12 @@ impl ShareCoordinator {
         for error in replies.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "the share state of deleted topics will be removed later");
         }
+    }
+
+    /// Moves back the share partitions that are beyond new truncations. A shard that is loaded later finds them in the
+    /// [`TopicView`].
+    pub async fn on_truncated(&self, truncations: &Arc<Truncations>) {
+        self.0.runtime.request_all(|responder| ShareRequest::Truncated(Arc::clone(truncations), responder)).await;
     }
 
     fn operate<T: Send + 'static>(

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, text_bytes};
@@ -10,12 +11,15 @@ use dohle_coordinator_runtime::{
 };
 use dohle_model::{LeaderEpoch, TopicId};
 use dohle_protocol::Writer;
+use dohle_protocol::mirrors::Truncations;
 
 use crate::records::{RecordValue, ShareRecord, ShareUpdate};
 use crate::state::{self, StoredState};
 use crate::{
     InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
 };
+
+const TRUNCATION_RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// The topics of the cluster, as far as this broker knows them.
 pub trait TopicView: Send + Sync + 'static {
@@ -25,6 +29,11 @@ pub trait TopicView: Send + Sync + 'static {
 
     /// The number of partitions of `__share_group_state`, or `None` until it exists.
     fn state_partition_count(&self) -> Option<usize>;
+
+    /// Where and when mirrors have truncated partitions.
+    fn truncations(&self) -> Truncations {
+        Truncations::new()
+    }
 }
 
 pub(crate) type StateResponder<T> = Responder<Result<T, ShareStateError>>;
@@ -43,12 +52,16 @@ pub(crate) enum Operation {
 pub(crate) enum ShareRequest {
     Operate(SharePartitionKey, Operation),
     RemoveDeletedTopics(Responder<()>),
+    /// The cluster has these further truncations.
+    Truncated(Arc<Truncations>, Responder<()>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ShareTimer {
     ColdSnapshots,
     Pruning,
+    /// Time to check that the records for a truncation were appended.
+    Truncations,
 }
 
 pub(crate) struct ShareShard {
@@ -164,6 +177,19 @@ impl ShareShard {
         }
     }
 
+    /// Moves share partitions back to where a mirror has truncated. They would skip the records that get these offsets.
+    fn follow_truncations(&mut self, truncations: &Truncations, now: Now, effects: &mut Effects<Self>) {
+        for (key, state) in self.states.iter().take_while(|_| !truncations.is_empty()) {
+            let truncations = truncations.get(&(key.topic_id(), key.partition()));
+            if let Some(snapshot) = truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms)) {
+                self.unapplied.insert(key.clone());
+                effects.allow_split();
+                effects.append(ShareRecord { key: key.clone(), value: RecordValue::Snapshot(snapshot) });
+                self.set_timer(ShareTimer::Truncations, now, effects);
+            }
+        }
+    }
+
     /// Repeats old snapshots, which would otherwise keep all later records of the log from being pruned.
     fn write_cold_snapshots(&self, now_ms: i64, effects: &mut Effects<Self>) {
         // The log has then grown little since the last round, and an idle shard must not write for ever.
@@ -191,6 +217,7 @@ impl ShareShard {
         let interval = match timer {
             ShareTimer::ColdSnapshots => self.config.cold_snapshot_interval,
             ShareTimer::Pruning => self.config.prune_interval,
+            ShareTimer::Truncations => TRUNCATION_RECHECK_DELAY,
         };
         effects.set_timer(timer, now.instant + interval);
     }
@@ -244,7 +271,9 @@ impl Coordinator for ShareShard {
         match input {
             Input::Request(ShareRequest::Operate(key, _)) => self.unapplied.contains(key),
             // These concern all share partitions.
-            Input::Request(ShareRequest::RemoveDeletedTopics(_)) | Input::Loaded | Input::Timer(_) => true,
+            Input::Request(ShareRequest::RemoveDeletedTopics(_) | ShareRequest::Truncated(..))
+            | Input::Loaded
+            | Input::Timer(_) => true,
             Input::Completed(..) => false,
         }
     }
@@ -256,7 +285,14 @@ impl Coordinator for ShareShard {
                 self.remove_deleted_topics(effects);
                 effects.reply(responder, ());
             }
+            Input::Request(ShareRequest::Truncated(truncations, responder)) => {
+                self.follow_truncations(&truncations, now, effects);
+                effects.reply(responder, ());
+            }
+            Input::Timer(ShareTimer::Truncations) => self.follow_truncations(&self.topics.truncations(), now, effects),
             Input::Loaded => {
+                // The tombstones of deleted topics come last.
+                self.follow_truncations(&self.topics.truncations(), now, effects);
                 self.remove_deleted_topics(effects);
                 self.set_timer(ShareTimer::ColdSnapshots, now, effects);
                 self.set_timer(ShareTimer::Pruning, now, effects);

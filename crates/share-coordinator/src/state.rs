@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dohle_model::LeaderEpoch;
+use dohle_protocol::mirrors::Truncation;
 
 use crate::batches::StateBatches;
 use crate::records::{RecordValue, ShareRecord, ShareSnapshot, ShareUpdate};
@@ -146,6 +147,20 @@ impl StoredState {
     /// A snapshot that changes nothing.
     pub(crate) fn cold_snapshot(&self, now_ms: i64) -> ShareSnapshot {
         ShareSnapshot { snapshot_epoch: self.next_snapshot_epoch(), write_timestamp_ms: now_ms, ..self.current.clone() }
+    }
+
+    /// The snapshot without the offsets that a mirror has truncated since the last one, if it has. Even a share
+    /// partition that has not reached them needs one, because the updates that take it there later have no time.
+    pub(crate) fn truncated_snapshot(&self, truncations: &[Truncation], now_ms: i64) -> Option<ShareSnapshot> {
+        let end = Truncation::end_since(truncations, self.current.create_timestamp_ms)?.0;
+        let after_ms = truncations.iter().map(|it| it.at_ms.saturating_add(1)).fold(now_ms, i64::max);
+        let mut snapshot = ShareSnapshot { create_timestamp_ms: after_ms, ..self.cold_snapshot(after_ms) };
+        snapshot.start_offset = snapshot.start_offset.min(end);
+        snapshot.state_batches.remove_from(end);
+        if snapshot.start_offset != UNINITIALIZED_START_OFFSET {
+            snapshot.delivery_complete_count = snapshot.state_batches.complete_count();
+        }
+        Some(snapshot)
     }
 
     fn next_snapshot_epoch(&self) -> i32 {

@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, ShareGroupConfig, StreamsGroupConfig, group_number};
-use dohle_group_coordinator::{
-    ClusterView, GroupSettings, KnownTopic, MetadataChange, Mirroring, StreamsSettings, Truncations,
-};
+use dohle_group_coordinator::{ClusterView, GroupSettings, KnownTopic, MetadataChange, Mirroring, StreamsSettings};
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId};
+use dohle_protocol::mirrors::Truncations;
 
 /// The published metadata image, and the effective settings.
 #[derive(Debug)]
 pub(crate) struct PublishedCluster {
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) settings: Arc<ArcSwap<ServerConfig>>,
-    pub(crate) truncations: Arc<ArcSwap<Truncations>>,
 }
 
 impl ClusterView for PublishedCluster {
@@ -38,8 +36,8 @@ impl ClusterView for PublishedCluster {
         replicas(&image, id).map(racks_of).collect()
     }
 
-    fn truncations(&self) -> Arc<Truncations> {
-        self.truncations.load_full()
+    fn truncations(&self) -> Truncations {
+        self.image.load().mirrors().truncations()
     }
 
     fn mirroring(&self, id: TopicId) -> Option<Mirroring> {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, built_in_assignor};
 use dohle_coordinator_runtime::CoordinatorBudget;
-use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy, Truncations};
+use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
 use dohle_model::{BrokerId, TopicId, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::compression::Compression;
+use dohle_protocol::mirrors::Truncations;
 use dohle_replication::ReplicaManager;
 use dohle_seams::Environment;
 use dohle_share_coordinator::{ShareCoordinator, ShareCoordinatorConfig, TopicView};
@@ -36,11 +37,10 @@ pub(crate) struct Coordinators {
     pub(crate) groups: GroupCoordinator,
     pub(crate) transactions: TransactionCoordinator,
     pub(crate) shares: ShareCoordinator,
-    /// Where mirrors have truncated partitions since this broker started.
-    pub(crate) truncations: Arc<ArcSwap<Truncations>>,
     /// The memory that they share. `None` without a limit.
     pub(crate) budget: Option<Arc<CoordinatorBudget>>,
     replicas: Arc<ReplicaManager>,
+    environment: Environment,
 }
 
 /// A coordinator that leads partitions of an internal topic.
@@ -90,6 +90,10 @@ impl TopicView for PublishedTopics {
     fn state_partition_count(&self) -> Option<usize> {
         Some(self.0.load().topic(SHARE_GROUP_STATE)?.partition_count())
     }
+
+    fn truncations(&self) -> Truncations {
+        self.0.load().mirrors().truncations()
+    }
 }
 
 impl ProducerIdSource for ProducerIds {
@@ -116,15 +120,10 @@ impl Coordinators {
         let config = &settings.load();
         let budget = config.memory_budget().map(|budget| Arc::new(CoordinatorBudget::new(budget.coordinators_bytes)));
         let logs = |topic, codec| Arc::new(CoordinatorLogs::new(topic, codec, Arc::clone(replicas), Arc::clone(image)));
-        let truncations = Arc::default();
         let groups = GroupCoordinator::new(
             GroupCoordinatorConfig { budget: budget.clone(), ..group_coordinator_config(config) },
             logs(CONSUMER_OFFSETS, codec(config.offsets_topic_compression_codec)),
-            Arc::new(PublishedCluster {
-                image: Arc::clone(image),
-                settings: Arc::clone(settings),
-                truncations: Arc::clone(&truncations),
-            }),
+            Arc::new(PublishedCluster { image: Arc::clone(image), settings: Arc::clone(settings) }),
             environment.clone(),
         );
         let (topics, features) = (Arc::clone(image), Arc::clone(image));
@@ -150,7 +149,14 @@ impl Coordinators {
             Arc::new(PublishedTopics(Arc::clone(image))),
             environment.clone(),
         );
-        let coordinators = Self { groups, transactions, shares, truncations, budget, replicas: Arc::clone(replicas) };
+        let coordinators = Self {
+            groups,
+            transactions,
+            shares,
+            budget,
+            replicas: Arc::clone(replicas),
+            environment: environment.clone(),
+        };
         for (name, shards) in coordinators.by_topic() {
             if let Some(topic) = image.load().topic(name) {
                 coordinators.lead(shards, config.node_id, topic);
@@ -179,6 +185,18 @@ impl Coordinators {
                 }
             }
         }
+    }
+
+    /// Moves groups back to where a metadata change truncates mirror partitions. `None` if it truncates none.
+    pub(crate) fn follow_truncations(&self, delta: &Delta) -> Option<impl Future<Output = ()> + use<>> {
+        let mut truncations = Some(delta.new_truncations()).filter(|truncations| !truncations.is_empty())?;
+        // Until now, this broker has taken offsets for the former records, whatever the controller's clock says.
+        let now_ms = self.environment.clock.now_ms();
+        truncations.values_mut().flatten().for_each(|truncation| truncation.at_ms = truncation.at_ms.max(now_ms));
+        let (groups, shares, truncations) = (self.groups.clone(), self.shares.clone(), Arc::new(truncations));
+        Some(async move {
+            tokio::join!(groups.on_truncated(&truncations), shares.on_truncated(&truncations));
+        })
     }
 
     /// Follows `image` for those of `topics` that had partitions whose logs could only be opened after the metadata

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use dohle_group_coordinator::{GroupCoordinator, TopicFilter, Truncation, Truncations};
-use dohle_metadata::dohle_state::PartitionKey;
+use dohle_group_coordinator::{GroupCoordinator, TopicFilter};
 use dohle_metadata::features::has_share_groups;
 use dohle_mirroring::{CopyFence, Destination};
-use dohle_model::{BrokerId, Offset, PartitionIndex, TopicId};
+use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
@@ -34,7 +32,6 @@ pub(crate) struct MirrorDestination {
     pub(crate) peers: Arc<BrokerConnections>,
     pub(crate) published: PublishedMetadata,
     pub(crate) groups: GroupCoordinator,
-    pub(crate) truncations: Arc<ArcSwap<Truncations>>,
     pub(crate) share_state: ShareStatePersister,
     pub(crate) topic_creation: Arc<TopicCreation>,
 }
@@ -87,15 +84,6 @@ impl Destination for MirrorDestination {
             refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_state).await);
             refused
         })
-    }
-
-    fn on_truncated(&self, ends: Vec<(PartitionKey, Offset)>, at_ms: i64) {
-        let (image, mut truncations) = (self.published.image.load(), Truncations::clone(&self.truncations.load()));
-        truncations.retain(|(id, _), _| image.topic_by_id(*id).is_some());
-        truncations.extend(ends.into_iter().map(|(key, end)| (key, Truncation { offset: end.0, at_ms })));
-        self.truncations.store(Arc::new(truncations));
-        let groups = self.groups.clone();
-        self.peers.runtime.spawn(async move { groups.on_truncated().await });
     }
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {

@@ -349,7 +349,6 @@ fn broker_state(
         peers: Arc::clone(&peers),
         published: published.clone(),
         groups: coordinators.groups.clone(),
-        truncations: Arc::clone(&coordinators.truncations),
         share_state: share_state.clone(),
         topic_creation: Arc::clone(&topic_creation),
     };

@@ -54,19 +54,19 @@ impl MetadataPublisher {
     pub(crate) async fn run(mut self) {
         loop {
             tokio::select! {
-                            delta = self.subscription.next() => {
-                                let Some(delta) = delta else { return };
-                                self.publish(&delta).await;
-                            }
-                            // Their logs could only be opened after the image was shown.
-                            topics = self.replicas.late_topics() => {
-                                self.coordinators.follow_late(self.node_id, &self.image.load(), &topics);
-            self.mirrors.follow(None);
-                                if let Some(remote_logs) = &self.remote_logs {
-                                    remote_logs.follow(&self.image.load(), topics.into_iter());
-                                }
-                            }
-                        }
+                delta = self.subscription.next() => {
+                    let Some(delta) = delta else { return };
+                    self.publish(&delta).await;
+                }
+                // Their logs could only be opened after the image was shown.
+                topics = self.replicas.late_topics() => {
+                    self.coordinators.follow_late(self.node_id, &self.image.load(), &topics);
+                    self.mirrors.follow(None);
+                    if let Some(remote_logs) = &self.remote_logs {
+                        remote_logs.follow(&self.image.load(), topics.into_iter());
+                    }
+                }
+            }
         }
     }
 
@@ -103,6 +103,9 @@ impl MetadataPublisher {
             self.runtime.spawn(self.coordinators.groups.on_metadata_changed(change));
         }
         self.mirrors.follow(Some(delta));
+        if let Some(moving) = self.coordinators.follow_truncations(delta) {
+            self.runtime.spawn(moving);
+        }
         self.published.send_replace(delta.to.metadata_offset());
         self.lifecycle.metadata_published(delta.to.metadata_offset());
         let deleted = deleted_topics(delta);

@@ -172,11 +172,11 @@ impl Alteration<'_> {
     }
 
     fn recover(&mut self, mirror: &MirrorImage) {
-        let image = self.context.image;
+        let (image, now_ms) = (self.context.image, self.now_ms);
         let selected = self.selected(mirror, |topic| failures::failed(image, topic.id).next().is_some());
         self.for_each(&selected, |topic, asked| {
             entry_of(image, mirror, topic)?;
-            failures::recover(image, topic, asked.partitions.as_deref())
+            failures::recover(image, topic, asked.partitions.as_deref(), now_ms)
         });
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use dohle_metadata::mirrors::{MirrorFailure, MirrorTopic};
+use dohle_metadata::mirrors::{MirrorFailure, MirrorTopic, truncation_record};
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::update_mirror_request::FailedPartition;
-use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
+use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState, Truncation};
 use dohle_protocol::records::metadata::mirror_record::FailureEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, PartitionChangeRecord};
 
@@ -28,7 +28,7 @@ pub(super) fn failed(image: &Image, id: TopicId) -> impl Iterator<Item = (Partit
 }
 
 /// Stores the report of a leader, together with the recovery if that is permitted in advance.
-pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &FailedPartition) -> Change {
+pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &FailedPartition, now_ms: i64) -> Change {
     let (id, index) = (TopicId(report.topic_id), PartitionIndex(report.partition_index));
     let mirrored = image.mirrors().topic(id);
     let mirrored = mirrored.filter(|it| it.mirror_name == mirror.stored.name && it.state.follows_source());
@@ -57,7 +57,7 @@ pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &F
         mirror.config.unclean_leader_election_enable || (mirrored.may_truncate && !mirrored.has_caught_up);
     if cause == MirrorFailureCause::Diverged && mirrored.state == MirrorState::Mirroring && may_truncate {
         tracing::warn!(topic = %topic.name, partition = index.0, offset = report.recovery_offset, "truncating as permitted");
-        return recover_partition(topic, index, &failure);
+        return recover_partition(topic, index, &failure, now_ms);
     }
     Ok(vec![failure_record(failure.to_entry(id, index))])
 }
@@ -70,7 +70,7 @@ pub(super) fn retry(image: &Image, id: TopicId, is_meant: impl Fn(MirrorFailureC
 }
 
 /// Recovers the named partitions, or else all failed ones of the topic. It recovers none if one of them cannot.
-pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>) -> Change {
+pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>, now_ms: i64) -> Change {
     let indexes: BTreeSet<PartitionIndex> = match named {
         Some(named) => named.iter().copied().map(PartitionIndex).collect(),
         None => image.mirrors().last_failures(topic.id).map(|(index, _)| index).collect(),
@@ -90,14 +90,14 @@ pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>) 
         match image.mirrors().last_failure(topic.id, index) {
             None => return Err(invalid(format!("{}-{index} is not a failed partition.", topic.name))),
             Some(failure) if failure.recovery_epoch.is_some() => {}
-            Some(failure) => records.extend(recover_partition(topic, index, failure)?),
+            Some(failure) => records.extend(recover_partition(topic, index, failure, now_ms)?),
         }
     }
     Ok(records)
 }
 
 /// The high watermark may go back, so no other replica counts as complete until it has followed the new epoch.
-fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &MirrorFailure) -> Change {
+fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &MirrorFailure, now_ms: i64) -> Change {
     let (name, cause) = (&topic.name, failure.cause);
     if !cause.is_recoverable() {
         return Err(invalid(format!("{name}-{index} cannot recover. {}", cause.remedy())));
@@ -117,5 +117,10 @@ fn recover_partition(topic: &TopicImage, index: PartitionIndex, failure: &Mirror
     };
     let recovery_epoch = Some(LeaderEpoch(partition.leader_epoch.0.wrapping_add(1)));
     let recovery = MirrorFailure { recovery_epoch, ..failure.clone() };
-    Ok(vec![change.into(), failure_record(recovery.to_entry(topic.id, index))])
+    let mut records = vec![change.into(), failure_record(recovery.to_entry(topic.id, index))];
+    if matches!(cause, MirrorFailureCause::Diverged | MirrorFailureCause::Compacted) {
+        let truncation = Truncation { end: failure.recovery_offset, at_ms: now_ms };
+        records.push(truncation_record(topic.id, index, truncation).into());
+    }
+    Ok(records)
 }

@@ -112,7 +112,8 @@ struct Update<'a> {
 impl Update<'_> {
     fn apply(mut self, request: &UpdateMirrorRequest) -> Vec<Refusal> {
         for report in &request.failures {
-            let change = failures::store(self.controller.image(), &self.mirror, BrokerId(request.broker_id), report);
+            let sender = BrokerId(request.broker_id);
+            let change = failures::store(self.controller.image(), &self.mirror, sender, report, self.now_ms);
             if let Err(error) = self.controller.try_change(self.now, |_, _| change) {
                 self.refusals.push(refusal(MirrorSeverity::Note, "A failure is not stored", error));
             }

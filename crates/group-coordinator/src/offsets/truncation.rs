@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::{PartitionIndex, TopicId};
+use dohle_protocol::mirrors::{Truncation, Truncations};
 
 use super::fetch::current_id;
 use super::store::CommittedOffset;
@@ -16,19 +17,19 @@ use crate::records::GroupRecord;
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 impl OffsetManager {
-    pub(crate) fn follow_truncations(&self, context: &mut Context<'_>) {
-        let (truncations, mut records) = (context.cluster.truncations(), Vec::new());
+    pub(crate) fn follow_truncations(&self, context: &mut Context<'_>, truncations: &Truncations) {
         if truncations.is_empty() {
             return;
         }
+        let mut records = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
             for (topic, partitions) in offsets.topics() {
                 let Some(id) = current_id(context.cluster, topic) else { continue };
                 records.extend(partitions.iter().filter_map(|(&partition, stored)| {
-                    let cut = truncations.get(&(TopicId(id), PartitionIndex(partition)))?;
-                    (stored.offset > cut.offset && stored.commit_timestamp_ms <= cut.at_ms).then(|| {
-                        let committed =
-                            Some(CommittedOffset { offset: cut.offset, leader_epoch: None, ..stored.clone() });
+                    let truncations = truncations.get(&(TopicId(id), PartitionIndex(partition)))?;
+                    let end = Truncation::end_since(truncations, stored.commit_timestamp_ms)?.0;
+                    (stored.offset > end).then(|| {
+                        let committed = Some(CommittedOffset { offset: end, leader_epoch: None, ..stored.clone() });
                         OffsetRecord { group_id: Arc::clone(group_id), topic: topic.clone(), partition, committed }
                     })
                 }));

@@ -7,6 +7,7 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::mirrors::Truncations;
 use futures_util::future::{join, join_all};
 
 use super::GroupCoordinator;
@@ -57,10 +58,10 @@ impl GroupCoordinator {
         self.0.runtime.request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), responder)).await;
     }
 
-    /// Moves back the offsets beyond the [truncations](crate::ClusterView::truncations). A shard that is loaded later
-    /// does so by itself.
-    pub async fn on_truncated(&self) {
-        self.0.runtime.request_all(GroupRequest::Truncated).await;
+    /// Moves back the offsets beyond new truncations. A shard that is loaded later finds them in the
+    /// [`ClusterView`](crate::ClusterView).
+    pub async fn on_truncated(&self, truncations: &Arc<Truncations>) {
+        self.0.runtime.request_all(|responder| GroupRequest::Truncated(Arc::clone(truncations), responder)).await;
     }
 
     /// `None` if a partition does not exist.

@@ -12,6 +12,7 @@ use dohle_coordinator_runtime::{
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::{HeartbeatRequest, JoinGroupResponse, SyncGroupResponse};
+use dohle_protocol::mirrors::Truncations;
 use dohle_protocol::{ErrorCode, Writer};
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
@@ -29,7 +30,7 @@ use crate::offsets::commit::{Commit, CommitPartition, CommitResult, CommitTopic}
 use crate::offsets::fetch::{Fetch, FetchTopic};
 use crate::records::GroupRecord;
 use crate::shard::GroupShard;
-use crate::{ClusterView, GroupSettings, KnownTopic, Mirroring, StreamsSettings, TopicFilter, Truncations};
+use crate::{ClusterView, GroupSettings, KnownTopic, Mirroring, StreamsSettings, TopicFilter};
 
 /// The group id for tests with a single group.
 pub(crate) const GROUP: &str = "group";
@@ -64,8 +65,8 @@ impl ClusterView for Topics {
         *self.1.lock().unwrap()
     }
 
-    fn truncations(&self) -> Arc<Truncations> {
-        Arc::new(self.2.lock().unwrap().clone())
+    fn truncations(&self) -> Truncations {
+        self.2.lock().unwrap().clone()
     }
 
     fn racks(&self, _: TopicId) -> Vec<Vec<String>> {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_coordinator_runtime::CoordinatorError;
-use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
+use dohle_protocol::mirrors::Truncation;
 
 use super::machine::{Machine, TOPIC_ID, commit_of};
 use crate::inputs::GroupRequest;
 use crate::offsets::commit::Commit;
-use crate::{Mirroring, TopicFilter, Truncation};
+use crate::{ClusterView, Mirroring, TopicFilter};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -94,12 +95,13 @@ fn a_negative_offset_deletes_the_copy() {
 fn offsets_from_before_a_truncation_move_back_despite_a_failed_append_or_another_coordinator() {
     let mut machine = mirror();
     copy(&mut machine, at(100));
-    let cut = Truncation { offset: 80, at_ms: machine.now.wall_ms };
-    machine.topics.2.lock().unwrap().insert((TopicId(TOPIC_ID), PartitionIndex(0)), cut);
+    let cut = Truncation { end: Offset(80), at_ms: machine.now.wall_ms };
+    machine.topics.2.lock().unwrap().insert((TopicId(TOPIC_ID), PartitionIndex(0)), vec![cut]);
     assert_eq!(machine.replayed().fetch("topic"), 80);
 
     machine.append_result = Err(CoordinatorError::NotAvailable);
-    drop(machine.request(GroupRequest::Truncated));
+    let truncations = machine.topics.truncations().into();
+    drop(machine.request(|responder| GroupRequest::Truncated(truncations, responder)));
     machine.append_result = Ok(());
     machine.advance(Duration::from_secs(1));
     assert_eq!(machine.fetch("topic"), 80);

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use dohle_model::{PartitionIndex, TopicId, Uuid};
-use dohle_protocol::mirrors::MirrorState;
+use dohle_model::{Offset, PartitionIndex, TopicId, Uuid};
+use dohle_protocol::mirrors::{MirrorState, Truncation};
 use dohle_protocol::records::metadata::mirror_record::{
-    ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry,
+    ConfigEntry, CopyEntry, FailureEntry, MirrorEntry, ReadOnlyEntry, TopicEntry, TruncationEntry,
 };
 use dohle_protocol::records::metadata::{
     FeatureLevelRecord, MetadataRecord, MirrorRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
 };
 
 use crate::features::DOHLE_VERSION;
-use crate::mirrors::Mirrors;
+use crate::mirrors::{Mirrors, truncation_record};
 use crate::{Delta, Image, MirrorCopy, Replay, ReplayError};
 
 const ID: TopicId = TopicId(Uuid([7; 16]));
@@ -46,6 +46,7 @@ fn everything() -> MirrorRecord {
     MirrorRecord {
         mirrors: vec![MirrorEntry { name: "m".to_owned(), state: 1, source_cluster_id: "s".to_owned(), configs }],
         failures: vec![FailureEntry { topic_id: ID.0, cause: 1, recovery_offset: 5, ..Default::default() }],
+        truncations: vec![TruncationEntry { topic_id: ID.0, partition_index: 0, end_offset: 5, at_ms: 0 }],
         copies: vec![CopyEntry { mirror_name: "m".to_owned(), key: "k".to_owned(), is_removed: false }],
         read_only_topics: vec![ReadOnlyEntry { topic_id: ID.0, is_read_only: true }],
         ..topic_in(MirrorState::Mirroring)
@@ -73,6 +74,20 @@ fn entries_of_a_topic_outlast_its_mirror_but_not_the_topic() {
     let removal = apply(&image, RemoveTopicRecord { topic_id: ID.0 }).unwrap();
     assert!(removal.touched.mirrors());
     assert_eq!(*removal.to.mirrors(), Mirrors::default());
+}
+
+#[test]
+fn no_truncation_is_forgotten_however_many_follow() {
+    let (mut image, key) = (apply(&cluster(2), everything()).unwrap().to, (ID, PartitionIndex(0)));
+    let ends = (10..30).chain([25]);
+    for truncation in ends.zip(1..).map(|(end, at_ms)| Truncation { end: Offset(end), at_ms }) {
+        let delta = apply(&image, truncation_record(ID, key.1, truncation)).unwrap();
+        assert_eq!(delta.new_truncations(), [(key, vec![truncation])].into());
+        image = delta.to;
+    }
+    let truncations = &image.mirrors().truncations()[&key];
+    let ends = [0, 1, 15, 17, 21, 22].map(|at_ms| Truncation::end_since(truncations, at_ms).map(|end| end.0));
+    assert_eq!(ends, [Some(5), Some(5), Some(24), Some(25), Some(25), None]);
 }
 
 #[test]

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use dohle_config::{ConfigSource, MirrorConfig, ServerConfig, Settings};
 use dohle_controller::{Controller, ControllerSettings, Requester};
-use dohle_metadata::dohle_state::PartitionKey;
 use dohle_metadata::features::{DOHLE_VERSION, METADATA_VERSION, READABLE_RECORDS};
 use dohle_metadata::{Image, MirrorCopy};
-use dohle_model::{BrokerId, Offset, TopicId, Uuid};
+use dohle_model::{BrokerId, TopicId, Uuid};
 use dohle_protocol::messages::alter_client_quotas_request as altered;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::create_acls_request::AclCreation;
@@ -133,10 +132,6 @@ impl Destination for Cluster {
     }
 
     fn copy_offsets(&self, _: Vec<CopiedGroup>, _: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>> {
-        unreachable!()
-    }
-
-    fn on_truncated(&self, _: Vec<(PartitionKey, Offset)>, _: i64) {
         unreachable!()
     }
 

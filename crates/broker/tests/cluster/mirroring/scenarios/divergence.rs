@@ -6,9 +6,12 @@ use dohle_protocol::mirrors::MirrorFailureCause::{Diverged, Replaced, TopicDelet
 use dohle_protocol::mirrors::MirrorOperation::Recover;
 
 use super::{EVENTS, TOPIC, mirror, unnoticed};
+use crate::finding::Role;
 use crate::mirroring::operator::{Settings, UNCLEAN};
-use crate::mirroring::site::{ONE, Site, THREE, simulate};
+use crate::mirroring::site::{ONE, Site, THREE, simulate, until, wait_for};
 use crate::slow_disks::FolderCopy;
+
+const JOBS: Role<'_> = Role::GroupCoordinator("jobs");
 
 /// Mirrors two records that node 3 of the source lacks.
 async fn leave_replica_behind(east: &Site<'_>, west: &Site<'_>, settings: Settings<'_>) {
@@ -47,6 +50,38 @@ fn unclean_election_fails_the_partition_until_it_is_recovered() {
             west.wait_for_copy(east, EVENTS).await;
         });
     }
+}
+
+#[test]
+fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
+    simulate(6, [THREE, THREE], async |east, west| {
+        let share_lag = async || west.ask(JOBS, async |client| client.share_lag("jobs", TOPIC, 0).await).await.ok();
+        let move_groups_to = async |offset| {
+            until(async || west.commit("readers", EVENTS, offset).await).await;
+            until(async || west.ask(JOBS, async |it| it.alter_share_offset("jobs", TOPIC, offset).await).await).await;
+        };
+        leave_replica_behind(east, west, &[]).await;
+        move_groups_to(3).await;
+        west.place(EVENTS, &[1, 2]).await;
+        west.place(("__consumer_offsets", 0), &[3]).await;
+        west.place(("__share_group_state", 0), &[3]).await;
+        elect_uncleanly(east, &["x", "y", "z"]).await;
+        west.wait_for_failure(Diverged).await;
+        west.kill(3);
+        until(async || west.try_to(Recover).await).await;
+        west.wait_for_copy(east, EVENTS).await;
+        west.fail_over().await;
+        west.start(3).await;
+        // The reset follows the four records.
+        assert_eq!(west.offset("readers", EVENTS).await, 1);
+        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(4));
+
+        move_groups_to(3).await;
+        west.kill(3);
+        west.start(3).await;
+        assert_eq!(west.offset("readers", EVENTS).await, 3);
+        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(2));
+    });
 }
 
 #[test]
