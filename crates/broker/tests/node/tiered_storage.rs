@@ -271,8 +271,11 @@ fn manifest_from_the_return_to_tiering_deletes_nothing_when_it_is_put_back() {
         world.bucket.insert(&key, old);
         // The second leader finds the manifest that the first one has made of it.
         for _ in 0..2 {
+            let unclaimed = world.bucket.content(&key);
             let (node, mut client) = (world.start().await, world.connect());
-            await_offset(&mut client, TOPIC, PENDING_UPLOAD, 10).await;
+            while world.bucket.content(&key) == unclaimed {
+                sleep(Duration::from_millis(100)).await;
+            }
             assert_eq!(read(&mut client, 0).await, Err(ErrorCode::CorruptMessage));
             node.shutdown().await;
         }

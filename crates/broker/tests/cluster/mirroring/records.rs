@@ -246,8 +246,8 @@ impl Site<'_> {
 
     /// Removes the last batch from the disk of a node that is down.
     pub(super) fn lose_last_batch(&self, node: u8, partition: Partition) {
-        let (disk, path) =
-            (self.world().disk(self.machine(node)).clone(), self.segments(node, partition).pop().unwrap());
+        let path = self.segments(node, partition).pop().unwrap();
+        let disk = self.world().disk(self.machine(node)).clone();
         let mut bytes = Bytes::from(disk.read_to_end(&path).unwrap());
         let mut sizes: Vec<_> = std::iter::from_fn(|| next_batch(&mut bytes)).map(|batch| batch.len() as u64).collect();
         sizes.pop();

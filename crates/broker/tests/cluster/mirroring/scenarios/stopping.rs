@@ -98,7 +98,7 @@ fn unclean_leader_that_has_only_the_markers_writes_the_reset() {
         west.wait_for_copy(east, EVENTS).await;
         west.fail_over().await;
         west.kill(3);
-        wait_for(async || west.placement(EVENTS).await, |it| it.as_ref().is_ok_and(|it| it.isr_nodes == [2])).await;
+        wait_for(async || until(async || west.placement(EVENTS).await).await, |it| it.isr_nodes == [2]).await;
         west.kill(2);
         west.lose_last_batch(3, EVENTS);
         let stored = west.stored(3, EVENTS, 0);
