@@ -9,7 +9,7 @@ use dohle_coordinator_runtime::footprint::{block_bytes, entry_bytes, text_bytes}
 use dohle_coordinator_runtime::{
     Allowance, Coordinator, Effects, Growth, Input, Now, RecordPosition, ReplayError, Responder,
 };
-use dohle_model::{LeaderEpoch, TopicId};
+use dohle_model::{LeaderEpoch, PartitionIndex, TopicId};
 use dohle_protocol::Writer;
 use dohle_protocol::mirrors::Truncations;
 
@@ -29,6 +29,11 @@ pub trait TopicView: Send + Sync + 'static {
 
     /// The number of partitions of `__share_group_state`, or `None` until it exists.
     fn state_partition_count(&self) -> Option<usize>;
+
+    /// The leader epoch of a partition, if it is known.
+    fn leader_epoch(&self, _topic_id: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
+        None
+    }
 
     /// Where and when mirrors have truncated partitions.
     fn truncations(&self) -> Truncations {
@@ -181,7 +186,10 @@ impl ShareShard {
     fn follow_truncations(&mut self, truncations: &Truncations, now: Now, effects: &mut Effects<Self>) {
         for (key, state) in self.states.iter().take_while(|_| !truncations.is_empty()) {
             let truncations = truncations.get(&(key.topic_id(), key.partition()));
-            if let Some(snapshot) = truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms)) {
+            if let Some(mut snapshot) = truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms)) {
+                // This fences a leader that has yet to learn of the truncation, and would write its start offset back.
+                let leader_epoch = self.topics.leader_epoch(key.topic_id(), key.partition());
+                snapshot.leader_epoch = leader_epoch.unwrap_or_default().max(snapshot.leader_epoch);
                 self.unapplied.insert(key.clone());
                 effects.allow_split();
                 effects.append(ShareRecord { key: key.clone(), value: RecordValue::Snapshot(snapshot) });

@@ -10,7 +10,7 @@ use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_group_coordinator::{Assignor, GroupCoordinator, GroupCoordinatorConfig, MigrationPolicy};
 use dohle_metadata::features::TRANSACTION_VERSION;
 use dohle_metadata::{Delta, Image, TopicImage};
-use dohle_model::{BrokerId, TopicId, TopicName};
+use dohle_model::{BrokerId, LeaderEpoch, PartitionIndex, TopicId, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::mirrors::Truncations;
@@ -89,6 +89,10 @@ impl TopicView for PublishedTopics {
 
     fn state_partition_count(&self) -> Option<usize> {
         Some(self.0.load().topic(SHARE_GROUP_STATE)?.partition_count())
+    }
+
+    fn leader_epoch(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
+        Some(self.0.load().topic_by_id(topic_id)?.partition(partition)?.leader_epoch)
     }
 
     fn truncations(&self) -> Truncations {

@@ -1,12 +1,13 @@
 //! A coordinator with one shard, whose log and topics a test controls.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dohle_coordinator_runtime::CoordinatorBudget;
 use dohle_coordinator_runtime::memory_logs::MemoryLogs;
-use dohle_model::{LeaderEpoch, PartitionIndex, TopicId, Uuid};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
+use dohle_protocol::mirrors::{Truncation, Truncations};
 use dohle_seams::simulated::{SimulatedDisk, world};
 
 use crate::records::{RecordValue, ShareRecord};
@@ -30,6 +31,7 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct Topics {
     is_deleted: AtomicBool,
+    truncations: Mutex<Truncations>,
 }
 
 impl TopicView for Topics {
@@ -40,6 +42,14 @@ impl TopicView for Topics {
 
     fn state_partition_count(&self) -> Option<usize> {
         Some(1)
+    }
+
+    fn leader_epoch(&self, _: TopicId, _: PartitionIndex) -> Option<LeaderEpoch> {
+        Some(LeaderEpoch(1))
+    }
+
+    fn truncations(&self) -> Truncations {
+        self.truncations.lock().unwrap().clone()
     }
 }
 
@@ -85,6 +95,13 @@ impl Broker {
     /// Removes [`DELETABLE_TOPIC`] from the metadata, without telling the coordinator.
     pub(super) fn delete_topic(&self) {
         self.topics.is_deleted.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes in the metadata that a mirror truncates a partition, by a clock that is far ahead.
+    pub(super) fn truncate(&self, partition: i32, end: i64) -> Arc<Truncations> {
+        let mut truncations = self.topics.truncations.lock().unwrap();
+        truncations.insert((TOPIC, PartitionIndex(partition)), vec![Truncation { end: Offset(end), at_ms: 1 << 50 }]);
+        Arc::new(truncations.clone())
     }
 
     /// Initializes a share partition with the state epoch 1 and the start offset 0.

@@ -262,3 +262,19 @@ async fn only_new_share_partitions_wait_for_memory() {
     pass(INTERVAL).await;
     assert_eq!(initialize(count).await, Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn truncation_cuts_the_state_once_and_fences_the_former_leader() {
+    let mut broker = Broker::start(500).await;
+    broker.initialize(key(0)).await;
+    broker.coordinator.write(key(0), update(2, &[batch(4, 9, ACKNOWLEDGED, 1)])).await.unwrap();
+    broker.coordinator.on_truncated(&broker.truncate(0, 6)).await;
+    assert_eq!(broker.coordinator.write(key(0), update(20, &[])).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
+    let state = broker.coordinator.read(key(0), LeaderEpoch(1)).await.unwrap();
+    assert_eq!((state.start_offset, state.state_batches), (2, vec![batch(4, 5, ACKNOWLEDGED, 1)]));
+    assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().delivery_complete_count, 2);
+
+    broker.coordinator.write(key(0), StateUpdate { leader_epoch: LeaderEpoch(1), ..update(8, &[]) }).await.unwrap();
+    broker.take_over().await;
+    assert_eq!(broker.coordinator.read_summary(key(0)).await.unwrap().start_offset, 8);
+}

@@ -9,6 +9,7 @@ use dohle_metadata::dohle_state::PartitionKey;
 use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{Offset, PartitionIndex, TopicId};
+use dohle_protocol::mirrors::{Truncation, Truncations};
 use dohle_tiering::backup::{Backup, PartitionSurvey, Subject};
 use dohle_tiering::{Store, TieringError};
 
@@ -107,28 +108,29 @@ impl Plan {
             }
         };
         let indexes = 0..i32::try_from(topic.partition_count())?;
+        let truncations = self.image.mirrors().truncations();
         for (index, found) in with_progress("Reading offsets", indexes.map(read), out).await? {
             let (taken_at_ms, mut saved) = found.unwrap_or_else(|error| {
                 self.damage.push(format!("the groups of {OFFSETS_TOPIC}-{index} lose their offsets: {error}"));
                 (0, Vec::new())
             });
-            saved.retain_mut(|saved| self.fit(saved));
+            saved.retain_mut(|saved| self.fit(saved, taken_at_ms, &truncations));
             self.offsets.insert(index, (taken_at_ms, saved));
         }
         Ok(())
     }
 
-    /// Lowers offsets to the restored ends, so that they skip no new record, and removes those of partitions that are
-    /// not restored. Returns whether any are left.
-    fn fit(&mut self, saved: &mut SavedOffsets) -> bool {
+    /// Lowers offsets to the restored ends, and to where a mirror has truncated since their backup, so that they skip no
+    /// new record. Removes those of partitions that are not restored. Returns whether any are left.
+    fn fit(&mut self, saved: &mut SavedOffsets, taken_at_ms: i64, truncations: &Truncations) -> bool {
         let Some(topic) = self.image.topic(&saved.topic) else { return false };
         let (id, count) = (topic.id, self.partition_count(topic));
         saved.partitions.retain(|it| it.partition < count && (it.topic_id.is_zero() || it.topic_id == id.0));
         for committed in &mut saved.partitions {
-            if self.awaits_manifest(id, PartitionIndex(committed.partition)) {
-                continue;
-            }
-            let end = self.end_of(id, PartitionIndex(committed.partition)).0;
+            let index = PartitionIndex(committed.partition);
+            let restored = (!self.awaits_manifest(id, index)).then(|| self.end_of(id, index));
+            let truncated = truncations.get(&(id, index)).and_then(|it| Truncation::end_since(it, taken_at_ms));
+            let Some(Offset(end)) = restored.into_iter().chain(truncated).min() else { continue };
             self.lowered_offsets += usize::from(committed.offset > end);
             committed.offset = committed.offset.min(end);
         }
