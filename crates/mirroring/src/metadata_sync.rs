@@ -148,6 +148,8 @@ impl<'a> Round<'a> {
     ) -> Result<Plan, String> {
         let returning = self.returning_topics(read_source_mirrors(source).await.map_err(|error| error.to_string())?);
         let Selection { mut active, mut mirrored } = self.select_topics(metadata, &returning);
+        // A reversal also makes a stopped mirror run again.
+        let is_running = self.is_running() || !reversed.is_empty();
         mirrored.extend(reversed);
         let mut plan = Plan { acls: Some(AclChanges::default()), mirrored, ..Plan::default() };
         let mut answers = reading::topic_configs(source, active.keys().cloned().collect());
@@ -160,7 +162,7 @@ impl<'a> Round<'a> {
         for topic in active.into_values() {
             plan.topics.extend(self.topic_change(topic, Err("the source leaves them out".to_owned())));
         }
-        if !self.is_running() {
+        if !is_running {
             return Ok(plan);
         }
         if self.config.acls_enable {

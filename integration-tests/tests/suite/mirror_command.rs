@@ -16,11 +16,13 @@ use serde_json::{Value, json};
 use crate::stage::trial_with_brokers;
 
 const VERIFY: &str = "mirror verify --mirror main";
+const AUTHORIZER: [&str; 2] =
+    ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trial = |name: &str, body: fn(&mut Pair) -> Result<()>| {
         trial_with_brokers(format!("mirror_command::{name}"), move || {
-            body(&mut Pair::start()?).map(|()| Completion::Completed)
+            body(&mut Pair::start(&[])?).map(|()| Completion::Completed)
         })
     };
     vec![
@@ -28,6 +30,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("verify_finds_lag_other_offsets_and_a_changed_byte", differences),
         trial("verify_accepts_compaction_but_not_a_missed_tombstone", compaction),
         trial("records_are_given_up_only_on_request", giving_up),
+        trial_with_brokers("mirror_command::reversal_lets_no_revoked_user_back_in", || {
+            revocations(&Pair::start(&AUTHORIZER)?).map(|()| Completion::Completed)
+        }),
     ]
 }
 
@@ -55,8 +60,9 @@ struct Pair {
 }
 
 impl Pair {
-    fn start() -> Result<Self> {
-        let start = |setting| Broker::start(BrokerOptions::with(&["offsets.topic.num.partitions=1", setting]));
+    fn start(settings: &[&str]) -> Result<Self> {
+        let start =
+            |own| Broker::start(BrokerOptions::with(&[settings, &["offsets.topic.num.partitions=1", own]].concat()));
         Ok(Self { source: start("log.cleaner.backoff.ms=20")?, copy: start("log.cleaner.enable=false")? })
     }
 
@@ -189,4 +195,33 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     let dumped = Running::start("kafka-dump-log", dump)?.succeed(PATIENCE)?.text();
     ensure!(dumped.contains("controlType: PRODUCER_RESET"), "{dumped}");
     Ok(())
+}
+
+fn revocations(pair: &Pair) -> Result<()> {
+    let Pair { source, copy } = pair;
+    let change = |broker, verb, user| {
+        run(broker, &format!("kafka-acls {verb} --allow-principal User:{user} --operation Read --topic orders"), 0, "")
+    };
+    change(source, "--add", "bob")?;
+    change(source, "--add", "eve")?;
+    pair.create("")?;
+    run(copy, "mirror stop --mirror main --force", 0, "")?;
+    change(copy, "--remove --force", "eve")?;
+    let often = "--config mirror.metadata.refresh.interval.ms=100";
+    let reverse = format!("mirror reverse --mirror back --source {} {often}", copy.bootstrap());
+    ensure!(run(source, &reverse, 1, "--keep-grants")?.contains("User:eve"));
+    change(source, "--remove --force", "eve")?;
+    run(source, &reverse, 0, "are read-only: orders")?;
+
+    change(copy, "--add", "carl")?;
+    wait_for("a new grant", PATIENCE, || run(source, "kafka-acls --list", 0, "User:carl").ok())?;
+    change(copy, "--remove --force", "bob")?;
+    let is_revoked = || run(source, "kafka-acls --list", 0, "").is_ok_and(|acls| !acls.contains("User:bob"));
+    wait_for("the revocation", PATIENCE, || is_revoked().then_some(()))?;
+
+    // The second reversal uses the mirror that was stopped.
+    run(source, "mirror stop --mirror back --force", 0, "")?;
+    change(source, "--remove --force", "carl")?;
+    ensure!(run(copy, "mirror reverse --mirror main --truncate", 1, "--keep-grants")?.contains("User:carl"));
+    run(copy, "mirror reverse --mirror main --truncate --keep-grants", 0, "are read-only: orders").map(drop)
 }

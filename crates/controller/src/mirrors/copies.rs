@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use dohle_metadata::{ConfigResource, MirrorCopy};
+use dohle_metadata::{ConfigResource, Image, MirrorCopy};
 use dohle_model::Uuid;
 use dohle_protocol::messages::CreateAclsRequest;
 use dohle_protocol::messages::alter_client_quotas_request::OpData;
@@ -67,7 +67,7 @@ pub(super) fn change(
         }
     };
     if is_copied != value.is_some() {
-        records.push(copy_record(name, key, is_copied));
+        records.push(copy_record(image, name, &key, is_copied));
     }
     if !is_copied && headroom.check(&records).is_err() {
         return Err(invalid("The memory.limit.bytes of a node leaves no room for more metadata."));
@@ -75,9 +75,11 @@ pub(super) fn change(
     Ok(records)
 }
 
-/// Notes that a mirror has added a copy, or has removed it.
-pub(super) fn copy_record(mirror: &str, key: String, is_removed: bool) -> MetadataRecord {
-    let copies = vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed }];
+/// Notes that a mirror has added a copy, or has removed it. A mirror that has had it before must not remove it later.
+pub(super) fn copy_record(image: &Image, mirror: &str, key: &str, is_removed: bool) -> MetadataRecord {
+    let entry = |name: &str, is_removed| CopyEntry { mirror_name: name.to_owned(), key: key.to_owned(), is_removed };
+    let former = image.mirrors().all().filter(|it| it.name != mirror && image.mirrors().has_copied(&it.name, key));
+    let copies = former.map(|it| entry(&it.name, true)).chain([entry(mirror, is_removed)]).collect();
     MirrorRecord { copies, ..Default::default() }.into()
 }
 

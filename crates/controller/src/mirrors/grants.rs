@@ -42,15 +42,21 @@ pub(super) fn foreign_topic<'a>(image: &'a Image, mirror: &str, acl: &'a Acl) ->
 /// # Errors
 /// POLICY_VIOLATION, with the remedy, if that takes too many records.
 pub(crate) fn narrow_grants(context: &Context<'_>, new_topics: &[&str], creator: Option<&str>) -> Change {
-    let (image, mut records) = (context.image, Vec::new());
-    for mirror in image.mirrors().all().filter(|it| it.state.follows_source() && Some(&*it.name) != creator) {
-        let ordinary = new_topics.iter().filter(|name| !TopicName::from(**name).is_internal());
-        let covering = ordinary.flat_map(|name| image.acls().for_resource(ResourceType::Topic, name));
-        let grants: BTreeSet<&Acl> = covering.filter(|acl| acl.permission == Permission::Allow).collect();
+    let image = context.image;
+    let mut mirrors =
+        image.mirrors().all().filter(|it| it.state.follows_source() && Some(&*it.name) != creator).peekable();
+    if mirrors.peek().is_none() {
+        return Ok(Vec::new());
+    }
+    let ordinary = new_topics.iter().filter(|name| !TopicName::from(**name).is_internal());
+    let covering = ordinary.flat_map(|name| image.acls().for_resource(ResourceType::Topic, name));
+    let mut grants: BTreeSet<&Acl> = covering.filter(|acl| acl.permission == Permission::Allow).collect();
+    let mut records = Vec::new();
+    for mirror in mirrors {
         let is_copied = |acl: &&Acl| image.mirrors().has_copied(&mirror.name, &MirrorCopy::Acl((*acl).clone()).key());
-        let grants: BTreeSet<&Acl> = grants.into_iter().filter(is_copied).collect();
-        if !grants.is_empty() && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable) {
-            records.extend(narrow(context, mirror, &grants)?);
+        let copied: BTreeSet<&Acl> = grants.extract_if(.., is_copied).collect();
+        if !copied.is_empty() && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable) {
+            records.extend(narrow(context, mirror, &copied)?);
         }
     }
     Ok(records)
@@ -75,12 +81,12 @@ fn narrow(context: &Context<'_>, mirror: &MirrorImage, grants: &BTreeSet<&Acl>) 
     let mut records = Vec::new();
     for acl in narrowed {
         records.extend(add_acl(context, &acl)?);
-        records.push(copy_record(name, MirrorCopy::Acl(acl).key(), false));
+        records.push(copy_record(image, name, &MirrorCopy::Acl(acl).key(), false));
     }
     for (id, acl) in image.acls().iter().filter(|(_, acl)| grants.contains(acl)) {
         let copy = MirrorCopy::Acl(acl.clone());
-        tracing::info!(mirror = name, acl = copy.to_string(), "limiting a copied ACL to the mirror's topics");
-        records.extend([RemoveAccessControlEntryRecord { id }.into(), copy_record(name, copy.key(), true)]);
+        tracing::warn!(mirror = name, acl = copy.to_string(), "limiting a copied ACL to the mirror's topics");
+        records.extend([RemoveAccessControlEntryRecord { id }.into(), copy_record(image, name, &copy.key(), true)]);
     }
     Ok(records)
 }

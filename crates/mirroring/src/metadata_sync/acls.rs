@@ -163,13 +163,15 @@ impl Round<'_> {
             self.findings.add(Error, message);
         }
         let mut own_grant_count = 0;
-        // After a reversal, this may be a right that was revoked in the other cluster.
-        for acl in image.acls().iter().map(|(_, acl)| acl).filter(is_for_topics).filter(|acl| !is_denial(acl)) {
-            if !wanted.contains(acl) && !copied.contains(acl) && Names::of(acl).includes_any(&topics.mirrored) {
-                own_grant_count += 1;
+        // After a reversal, these may have been removed in the other cluster.
+        for acl in image.acls().iter().map(|(_, acl)| acl).filter(is_for_topics) {
+            let concerned = if is_denial(acl) { &topics.reversed } else { &topics.mirrored };
+            if !wanted.contains(acl) && !copied.contains(acl) && Names::of(acl).includes_any(concerned) {
+                own_grant_count += usize::from(!is_denial(acl));
                 let own = MirrorCopy::Acl(acl.clone());
-                let message =
-                    format!("The {own} exists only here, and covers mirror topics. Remove it if it was revoked.");
+                let message = format!(
+                    "The {own} exists only here, and covers mirror topics. Remove it if the source has done so."
+                );
                 self.findings.add(Warning, message);
             }
         }
@@ -230,9 +232,11 @@ impl Round<'_> {
             let is_kept = present.contains(acl) && (fits || !copied.contains(acl));
             if is_kept || (fits && takes_new_acls(&names)) {
                 wanted.insert(acl.clone())?;
-                // Otherwise the original of a grant would outlast its revocation in the other cluster.
-                let is_original = is_kept && !is_denial(acl) && names.includes_any(&topics.reversed);
-                if is_original && fits && takes_new_acls(&names) && !copied.contains(acl) && wanted.acls.contains(acl) {
+                // Otherwise an original would outlast its removal in the other cluster. One for `*` stays, because
+                // operators need it for the next topic that they create here.
+                let is_original = is_kept && !copied.contains(acl) && names.includes_any(&topics.reversed);
+                let may_follow = !names.is_prefix || (!names.start.is_empty() && fits && takes_new_acls(&names));
+                if is_original && may_follow && wanted.acls.contains(acl) {
                     wanted.adopted.insert(acl.clone());
                 }
                 continue;

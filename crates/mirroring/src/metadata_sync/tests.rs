@@ -20,6 +20,7 @@ use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, Descr
 use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::update_mirror_request::ChangedCopy;
 use dohle_protocol::messages::{
     AlterClientQuotasRequest, AlterMirrorRequest, CreateAclsRequest, CreateTopicsRequest, DescribeMirrorsResponse,
     MetadataResponse, SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse,
@@ -355,18 +356,44 @@ fn new_topic_of_this_cluster_is_never_covered_by_a_copied_grant() {
 }
 
 #[test]
-fn revocation_reaches_the_original_of_a_grant_after_a_reversal() {
-    let (cluster, grants) = (Cluster::new(&[]), ["allow bob read topic o~", "allow eve read topic own"]);
+fn grant_has_one_mirror_even_if_two_have_added_it() {
+    let (cluster, grant) = (Cluster::new(&[]), "allow bob read topic *");
+    cluster.settle(&source(&[], &[grant]));
+    let mut controller = cluster.controller.lock();
+    let configs = vec![AlteredConfig { name: "bootstrap.servers".to_owned(), value: Some("other:9092".to_owned()) }];
+    let (name, source_cluster_id, operation) = ("n".to_owned(), "other".to_owned(), MirrorOperation::Create.code());
+    let creation =
+        AlterMirrorRequest { name: name.clone(), source_cluster_id, operation, configs, ..Default::default() };
+    controller.alter_mirror(&creation);
+    let copies = vec![ChangedCopy { key: MirrorCopy::Acl(acl(grant)).key(), value: Some(MirrorCopy::ADOPTED.into()) }];
+    controller.update_mirror(&UpdateMirrorRequest { name, copies, ..Default::default() }, Duration::ZERO);
+    assert_eq!(["m", "n"].map(|name| controller.image().mirrors().copies(name).count()), [0, 1]);
+    drop(controller);
     cluster.create_own_topic();
-    grants.iter().for_each(|grant| cluster.create_own_acl(grant));
-    let (topic_id, source_topic_id) = (cluster.image().topic("own").unwrap().id.0, Uuid([1; 16]));
-    let topic =
-        AlteredTopic { name: "own".to_owned(), topic_id, source_topic_id, source_base_epoch: 9, ..Default::default() };
-    cluster.alter(MirrorOperation::Reverse, AlterMirrorRequest { topics: Some(vec![topic]), ..Default::default() });
-    assert!(cluster.settle(&source(&["own"], &grants[..1])).contains("exists only here"));
-    cluster.assert_acls(&grants);
-    cluster.settle(&source(&["own"], &[]));
-    cluster.assert_acls(&grants[1..]);
+    cluster.assert_acls(&[]);
+}
+
+#[test]
+fn removal_reaches_the_original_of_an_acl_after_a_reversal() {
+    let shared =
+        ["allow bob read topic own", "deny carl read topic own", "allow bob read topic o~", "allow ops read topic *"];
+    let own = ["allow eve read topic own", "deny dan read topic own"];
+    // After a failover of some topics, the other cluster still mirrors this one.
+    for (is_mutual, following) in [(false, 3), (true, 2)] {
+        let (cluster, mut source) = (Cluster::new(&[]), source(&["own"], &shared));
+        let mirror = DescribedMirror { source_cluster_id: "here".to_owned(), state: 1, ..Default::default() };
+        source.mirrors = is_mutual.then(|| DescribeMirrorsResponse { mirrors: vec![mirror], ..Default::default() });
+        cluster.create_own_topic();
+        shared.iter().chain(&own).for_each(|acl| cluster.create_own_acl(acl));
+        let (name, topic_id) = ("own".to_owned(), cluster.image().topic("own").unwrap().id.0);
+        let topic =
+            AlteredTopic { name, topic_id, source_topic_id: Uuid([1; 16]), source_base_epoch: 9, ..Default::default() };
+        cluster.alter(MirrorOperation::Reverse, AlterMirrorRequest { topics: Some(vec![topic]), ..Default::default() });
+        assert_eq!(cluster.settle(&source).matches("exists only here").count(), own.len());
+        cluster.assert_acls(&[&shared[..], &own].concat());
+        cluster.settle(&Source { acls: Some(Vec::new()), ..source });
+        cluster.assert_acls(&[&shared[following..], &own].concat());
+    }
 }
 
 #[test]
