@@ -301,7 +301,7 @@ impl Manifest {
         self.adopt_epochs(log);
     }
 
-    /// The unlisted segments among `stored` in which its writer or a later leader has uploaded [`Self::skipped`] records.
+    /// The unlisted ones of `stored` in which its writer or a later leader has uploaded [`Self::skipped`] records.
     pub(crate) fn later_uploads(&self, log: &LocalLog, mut stored: Vec<SegmentId>) -> Vec<SegmentId> {
         let skipped = self.skipped(log);
         stored.retain(|id| id.leader_epoch >= self.leader_epoch && skipped.contains(&id.base_offset));

@@ -120,8 +120,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Lowers offsets to the restored ends, and to where a mirror has truncated since their backup, so that they skip no
-    /// new record. Removes those of partitions that are not restored. Returns whether any are left.
+    /// Lowers offsets to the restored ends, and to where a mirror has truncated since their backup, so that they skip
+    /// no new record. Removes those of partitions that are not restored. Returns whether any are left.
     fn fit(&mut self, saved: &mut SavedOffsets, taken_at_ms: i64, truncations: &Truncations) -> bool {
         let Some(topic) = self.image.topic(&saved.topic) else { return false };
         let (id, count) = (topic.id, self.partition_count(topic));

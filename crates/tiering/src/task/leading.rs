@@ -64,8 +64,8 @@ impl Leadership {
     }
 }
 
-/// Whether the bucket has records again that the manifest takes for deleted. They were uploaded after tiering was turned
-/// off and on, and an operator may have put back the manifest of that moment.
+/// Whether the bucket has records again that the manifest takes for deleted. They were uploaded after tiering was
+/// turned off and on, and an operator may have put back the manifest of that moment.
 async fn has_later_upload(remote: &RemotePartition, manifest: &Manifest, log: &LocalLog) -> Result<bool, TieringError> {
     if !manifest.skipped(log).is_empty() {
         for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
