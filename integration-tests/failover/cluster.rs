@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::interrupt::wait_for;
+use dohle_integration_tests::machines::{Fault, HERE, Machine, Network};
 use dohle_integration_tests::nodes::{Builder, Node, Nodes, Program, Roles, sample_settings, temporary_folder};
 use dohle_integration_tests::process::said;
 use dohle_integration_tests::secured_nodes::{admit_clients, secure};
 use dohle_integration_tests::waiting::PATIENCE;
 use rustix::process::Signal;
 
-use crate::interrupt::wait_for;
-use crate::machines::{Fault, HERE, Machine, Network};
 use crate::session::Settings;
 
 /// The ids of the controllers.
@@ -26,6 +26,9 @@ const NOT_ACTIVE: &str = "this node is no longer the active controller";
 
 /// The ids of the brokers.
 pub(crate) const BROKERS: [i32; 3] = [2, 3, 4];
+
+/// The size of the disk of a controller that has a machine.
+const DISK_MIB: u32 = 200;
 
 /// What differs from the files in `config`. With this pause of the cleaner, compaction begins within a round.
 const SETTINGS: &str = "default.replication.factor=3
@@ -91,7 +94,7 @@ impl Cluster {
             hosts.push(HERE.to_owned());
             for id in controllers {
                 let disk = builder.folder().join(format!("disk-{id}"));
-                let machine = network.machine(*id, &disk)?;
+                let machine = network.machine(*id, &disk, DISK_MIB)?;
                 builder = builder.node(*id, |node| machine.install(node));
                 hosts.push(machine.address());
                 machines.insert(*id, machine);

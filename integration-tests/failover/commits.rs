@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_integration_tests::interrupt::wait_for;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use crate::interrupt::wait_for;
 use crate::journal::Library;
 use crate::load::Target;
 

@@ -9,12 +9,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_integration_tests::interrupt::wait_for;
 use dohle_integration_tests::observer::Observer;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
 use crate::cluster::{BROKERS, Cluster};
-use crate::interrupt::wait_for;
 use crate::load::Target;
 
 const TOPIC: &str = "compacted";

@@ -1,24 +1,23 @@
 //! A Kafka Streams application that copies the topic exactly once, and is killed in every round.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::java::{classes, jars, java};
+use dohle_integration_tests::interrupt::wait_for;
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::process::Running;
+use dohle_integration_tests::streams_copier;
 use rdkafka::Message;
 use tempfile::TempDir;
 
 use crate::cluster::BROKERS;
-use crate::interrupt::wait_for;
 use crate::load::Target;
 
 const OUTPUT: &str = "copies";
 const GROUP: &str = "copier";
-const VERSION: &str = "4.3.1";
+/// After a kill, the group takes the same member back instead of waiting for its session to expire.
+const STATIC_MEMBER: &str = "main.consumer.group.instance.id=copier";
 
 /// A record's partition and value.
 type Value = (i32, String);
@@ -27,7 +26,6 @@ type Value = (i32, String);
 pub(crate) struct Copies {
     process: Running,
     target: Target,
-    program: [PathBuf; 2],
     state: TempDir,
     /// The log of processes that were killed.
     earlier: Vec<String>,
@@ -39,16 +37,12 @@ impl Copies {
     /// # Errors
     /// Its jars cannot be fetched, or it cannot be compiled or started.
     pub(crate) fn start(target: &Target) -> Result<Self> {
-        let sources = package_folder().join("failover").join("streams");
-        let properties = [format!("kafka.version={VERSION}")];
-        let jars = jars(&format!("kafka-streams-{VERSION}"), &sources.join("pom.xml"), &properties)?;
-        let program = [classes("failover-streams", &[sources], &jars)?, jars.join("*")];
         let replicas = i32::try_from(BROKERS.len())?;
         let partitions = i32::try_from(target.partitions)?;
         Observer::new(&target.bootstrap)?.create_replicated_topic(OUTPUT, partitions, replicas, &[])?;
         let state = TempDir::with_prefix("dohle-failover-").context("create a folder for the application's state")?;
-        let process = Running::start("copier", command(&program, target, &state))?;
-        Ok(Self { process, target: target.clone(), program, state, earlier: Vec::new() })
+        let process = Running::start("copier", command(target, &state)?)?;
+        Ok(Self { process, target: target.clone(), state, earlier: Vec::new() })
     }
 
     /// Kills the application and starts it again.
@@ -59,7 +53,7 @@ impl Copies {
         self.process.kill();
         self.earlier.extend(self.process.errors());
         self.earlier.push("--- killed".to_owned());
-        self.process = Running::start("copier", command(&self.program, &self.target, &self.state))?;
+        self.process = Running::start("copier", command(&self.target, &self.state)?)?;
         Ok(())
     }
 
@@ -99,11 +93,11 @@ impl Copies {
     }
 }
 
-fn command(program: &[PathBuf], target: &Target, state: &TempDir) -> Command {
-    let mut command = java(program);
-    command.args(["Copy", &target.bootstrap, GROUP, &target.topic, OUTPUT, &BROKERS.len().to_string()]);
-    command.arg(state.path());
-    command
+fn command(target: &Target, state: &TempDir) -> Result<Command> {
+    let mut command = streams_copier::command()?;
+    command.args([&target.bootstrap, GROUP, &target.topic, OUTPUT, &BROKERS.len().to_string()]);
+    command.arg(state.path()).arg(STATIC_MEMBER);
+    Ok(command)
 }
 
 fn value(message: &rdkafka::message::BorrowedMessage<'_>) -> Result<Value> {

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_integration_tests::interrupt::wait_for;
 use dohle_integration_tests::observer::Observer;
 
 use crate::cluster::{BROKERS, Cluster};
-use crate::interrupt::wait_for;
 use crate::journal::{Library, Passage, Placed, Role};
 use crate::librdkafka::placed;
 use crate::load::Target;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use dohle_integration_tests::interrupt::wait_for;
 
-use crate::interrupt::wait_for;
 use crate::java::Java;
 use crate::journal::{Journal, Library};
 use crate::librdkafka::Librdkafka;

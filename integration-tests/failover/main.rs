@@ -6,19 +6,16 @@
 //!
 //! The command `upgrade` (`upgrade.rs`) replaces the nodes of a cluster by another build instead, and back.
 
-mod builds;
 mod cluster;
 mod commits;
 mod compacted;
 mod copies;
 mod history;
-mod interrupt;
 mod invariants;
 mod java;
 mod journal;
 mod librdkafka;
 mod load;
-mod machines;
 mod measurement;
 mod moment;
 mod outages;
@@ -36,6 +33,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
+use dohle_integration_tests::interrupt;
 use dohle_integration_tests::java::check_toolchain;
 
 use crate::cluster::Layout;

@@ -1,10 +1,10 @@
 //! Plays rounds one after another.
 
 use anyhow::Result;
+use dohle_integration_tests::interrupt::is_interrupted;
 use dohle_integration_tests::nodes::Program;
 
 use crate::cluster::Layout;
-use crate::interrupt::is_interrupted;
 use crate::peer::Peer;
 use crate::report::{progress, summary};
 use crate::results::Round;

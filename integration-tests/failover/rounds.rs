@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
+use dohle_integration_tests::interrupt::wait_for;
+use dohle_integration_tests::machines::Fault;
 use dohle_integration_tests::observer::Observer;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{BROKERS, CONTROLLERS, Cluster};
-use crate::interrupt::wait_for;
 use crate::journal::{Journal, Passage, Role};
-use crate::machines::Fault;
 use crate::moment::Moment;
 use crate::outages::Incident;
 use crate::topic::{Partition, Topic};

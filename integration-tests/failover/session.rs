@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use dohle_integration_tests::interrupt::wait_for;
 use dohle_integration_tests::nodes::Program;
 use dohle_integration_tests::observer::Observer;
 
@@ -12,7 +13,6 @@ use crate::commits::Commits;
 use crate::compacted::Compacted;
 use crate::copies::Copies;
 use crate::history::History;
-use crate::interrupt::wait_for;
 use crate::invariants::{Acknowledged, unequal_replicas, unread};
 use crate::load::{Load, Target};
 use crate::outages::samples;

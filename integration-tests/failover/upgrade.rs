@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use dohle_integration_tests::builds::binary_of;
 use dohle_integration_tests::nodes::{Program, dohle};
 
 use crate::Common;
-use crate::builds::binary_of;
 use crate::cluster::Layout;
 use crate::journal::{Library, Role};
 use crate::measurement::{Plan, measure};

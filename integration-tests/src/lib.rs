@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod broker;
+pub mod builds;
 pub mod cache;
 pub mod certificates;
 pub mod checkout;
@@ -13,10 +14,12 @@ pub mod cluster;
 pub mod events;
 pub mod families;
 pub mod hosts;
+pub mod interrupt;
 pub mod java;
 pub mod kafka_tools;
 pub mod kdc;
 pub mod log_file;
+pub mod machines;
 pub mod memory;
 pub mod node_js;
 pub mod nodes;
@@ -27,6 +30,7 @@ pub mod scenarios;
 pub mod secured_nodes;
 pub mod sources;
 pub mod store;
+pub mod streams_copier;
 pub mod tool_session;
 
 pub use dohle_nodes::{ports, process, waiting};

@@ -2,7 +2,6 @@ import java.io.IOException;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.Set;
-import org.apache.kafka.clients.consumer.ConsumerConfig;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -19,7 +18,8 @@ import org.apache.kafka.streams.state.Stores;
 
 /**
  * Copies a topic exactly once with Kafka Streams, partition by partition, and adds to each value how many records of its
- * partition there were so far. `BOOTSTRAP GROUP INPUT OUTPUT REPLICAS STATE_FOLDER`. Ends with standard input.
+ * partition there were so far. `BOOTSTRAP GROUP INPUT OUTPUT REPLICAS STATE_FOLDER [NAME=VALUE...]`, with further settings at the
+ * end. Ends with standard input.
  */
 public final class Copy {
     private static final String COUNTS = "counts";
@@ -33,8 +33,10 @@ public final class Copy {
         settings.put(StreamsConfig.REPLICATION_FACTOR_CONFIG, arguments[4]);
         settings.put(StreamsConfig.STATE_DIR_CONFIG, arguments[5]);
         settings.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
-        // After a kill, the group takes the same member back instead of waiting for its session to expire.
-        settings.put(StreamsConfig.mainConsumerPrefix(ConsumerConfig.GROUP_INSTANCE_ID_CONFIG), "copier");
+        for (int index = 6; index < arguments.length; index++) {
+            String[] setting = arguments[index].split("=", 2);
+            settings.put(setting[0], setting[1]);
+        }
 
         Topology topology = new Topology();
         topology.addSource("input", new StringDeserializer(), new StringDeserializer(), arguments[2]);

@@ -4,17 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use dohle_integration_tests::cache::made_once;
-use dohle_integration_tests::checkout::package_folder;
-use dohle_integration_tests::process::{run_to_end, spawn};
 
-use crate::report::progress;
+use crate::cache::made_once;
+use crate::checkout::package_folder;
+use crate::process::{run_to_end, spawn};
 
 /// The binary that `name` stands for: a file, or a commit of this repository.
 ///
 /// # Errors
 /// It is neither of them, or the commit cannot be built.
-pub(crate) fn binary_of(name: &str) -> Result<PathBuf> {
+pub fn binary_of(name: &str) -> Result<PathBuf> {
     let path = Path::new(name);
     if path.is_file() {
         let mut version = Command::new(path.canonicalize()?);
@@ -30,8 +29,9 @@ pub(crate) fn binary_of(name: &str) -> Result<PathBuf> {
 }
 
 /// Builds a commit in a worktree of its own, and copies the binary into `out`.
+#[expect(clippy::print_stderr, reason = "the person who waits should learn why")]
 fn build(commit: &str, out: &Path) -> Result<()> {
-    progress(&format!("building the broker of commit {commit}, which takes some minutes"));
+    eprintln!("building the broker of commit {commit}, which takes some minutes");
     let program = std::env::current_exe().context("find the path of the running program")?;
     let products = program.ancestors().nth(2).context("the running program is not in a target folder")?;
     // Cargo tells sources apart by their times only, so each checkout needs products of its own.

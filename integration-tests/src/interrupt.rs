@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use dohle_integration_tests::waiting;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::waiting;
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
@@ -13,7 +14,7 @@ static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 ///
 /// # Errors
 /// The signals cannot be caught.
-pub(crate) fn catch() -> Result<()> {
+pub fn catch() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("create the runtime")?;
     let (mut interrupt, mut terminate) = {
         let _inside = runtime.enter();
@@ -32,7 +33,8 @@ pub(crate) fn catch() -> Result<()> {
 }
 
 /// Whether the program was told to end.
-pub(crate) fn is_interrupted() -> bool {
+#[must_use]
+pub fn is_interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
@@ -40,7 +42,7 @@ pub(crate) fn is_interrupted() -> bool {
 ///
 /// # Errors
 /// `limit` has passed, the condition fails, or the program was told to end.
-pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     waiting::wait_for(what, limit, || match is_interrupted() {
         true => Some(Err(anyhow!("interrupted"))),
         false => condition().transpose(),

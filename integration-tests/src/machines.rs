@@ -1,21 +1,22 @@
-//! Machines for the controllers: each has a network interface and a disk of its own, which can fail.
+//! Machines for nodes: each has a network interface and a disk of its own, which can fail.
 //!
-//! The brokers run outside, and reach them over an interface of this machine.
+//! Other programs run outside, and reach them over an interface of this machine. This needs root.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::hosts::{self, Host, shell};
-use dohle_integration_tests::nodes::Node;
 
-/// Where this process and the brokers are reached from the machines. The addresses are reserved for measurements.
-pub(crate) const HERE: &str = "198.18.0.254";
+use crate::hosts::{self, Host, shell};
+use crate::nodes::Node;
+
+/// Where the programs outside are reached from the machines. The addresses are reserved for measurements.
+pub const HERE: &str = "198.18.0.254";
 /// No interface has this address, so whatever is sent to it is lost without an error.
 const NOBODY: &str = "02:00:00:00:00:fe";
 
 /// A failure of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// Nothing that it sends arrives, and nothing that is sent to it.
     Cut,
     /// Nothing that it sends arrives.
@@ -29,10 +30,14 @@ pub(crate) enum Fault {
 }
 
 /// The network between the machines.
-pub(crate) struct Network(hosts::Network);
+pub struct Network(hosts::Network);
 
 impl Network {
-    pub(crate) fn start() -> Result<Self> {
+    /// Creates a network without machines, and connects this process to it.
+    ///
+    /// # Errors
+    /// This process is not root, or `ip` is missing.
+    pub fn start() -> Result<Self> {
         let network = hosts::Network::start()?;
         let pid = network.pid();
         shell(&format!(
@@ -44,14 +49,17 @@ impl Network {
         Ok(Self(network))
     }
 
-    /// Creates a machine with its data in `folder`.
-    pub(crate) fn machine(&self, id: i32, folder: &Path) -> Result<Machine> {
+    /// Creates a machine with a disk of so many MiB in `folder`.
+    ///
+    /// # Errors
+    /// The system refuses it, or `mkfs.ext4` is missing.
+    pub fn machine(&self, id: i32, folder: &Path, mebibytes: u32) -> Result<Machine> {
         let host = self.0.host(u8::try_from(id)?)?;
         let (pid, image) = (host.pid(), folder.with_extension("image"));
         let machine = Machine { id, host, bridge: self.0.pid(), data: folder.to_owned() };
         let (folder, image) = (folder.display(), image.display());
         shell(&format!(
-            "truncate --size 200M {image}
+            "truncate --size {mebibytes}M {image}
              mkfs.ext4 -q {image}
              mkdir {folder}
              nsenter --mount --target {pid} mount -o loop {image} {folder}"
@@ -61,7 +69,7 @@ impl Network {
 }
 
 /// A machine for one node.
-pub(crate) struct Machine {
+pub struct Machine {
     id: i32,
     host: Host,
     bridge: u32,
@@ -69,19 +77,24 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn address(&self) -> String {
+    /// Its address in the network.
+    #[must_use]
+    pub fn address(&self) -> String {
         self.host.address()
     }
 
     /// Has a node run on this machine, with its data on this disk.
-    pub(crate) fn install(&self, node: &mut Node) {
+    pub fn install(&self, node: &mut Node) {
         node.wrapper = self.host.wrapper();
         node.log_directories = vec![self.data.clone()];
         node.set_host(&self.address());
     }
 
-    /// Lets something fail, or heals it.
-    pub(crate) fn set(&self, fault: Fault, fails: bool, others: &[&Self]) -> Result<()> {
+    /// Lets something fail, or heals it. `others` are the other machines of the network.
+    ///
+    /// # Errors
+    /// A command fails. The message shows its output.
+    pub fn set(&self, fault: Fault, fails: bool, others: &[&Self]) -> Result<()> {
         let (id, pid, bridge, data) = (self.id, self.host.pid(), self.bridge, self.data.display());
         let neighbour = |address: &str| {
             if fails {
