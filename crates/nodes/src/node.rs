@@ -182,6 +182,13 @@ impl Node {
         self.earlier_log.iter().cloned().chain(self.log()).collect()
     }
 
+    /// Removes the lines of [`whole_log`](Self::whole_log), and returns them.
+    pub fn take_log(&mut self) -> Vec<String> {
+        let mut lines = std::mem::take(&mut self.earlier_log);
+        lines.extend(self.process.iter().flat_map(Running::take_errors));
+        lines
+    }
+
     /// The end of its output, for error messages.
     #[must_use]
     pub fn last_words(&self) -> String {

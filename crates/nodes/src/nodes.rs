@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+use crate::listener::Listener;
 use crate::node::Node;
 use crate::process::run_to_end;
 use crate::settings::{Quorum, options_without_file};
@@ -44,6 +45,12 @@ impl Nodes {
     #[must_use]
     pub fn bootstrap(&self) -> String {
         self.iter().filter(|node| node.is_broker()).map(Node::address).collect::<Vec<_>>().join(",")
+    }
+
+    /// The addresses of all listeners with this name, with commas.
+    #[must_use]
+    pub fn addresses(&self, listener: &str) -> String {
+        self.iter().flat_map(|node| node.listener(listener)).map(Listener::address).collect::<Vec<_>>().join(",")
     }
 
     /// Writes the settings of a node, and formats its log directories if its kind of quorum needs that.

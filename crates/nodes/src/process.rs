@@ -231,6 +231,18 @@ impl Running {
         self.shared.lock().errors.clone()
     }
 
+    /// Removes the lines of standard output so far, and returns them. A program that runs for hours is read this way.
+    #[must_use]
+    pub fn take_output(&self) -> Vec<String> {
+        std::mem::take(&mut self.shared.lock().output)
+    }
+
+    /// The same for standard error.
+    #[must_use]
+    pub fn take_errors(&self) -> Vec<String> {
+        std::mem::take(&mut self.shared.lock().errors)
+    }
+
     /// The process's id.
     #[must_use]
     pub fn id(&self) -> u32 {
@@ -293,6 +305,13 @@ impl Running {
             .with_context(|| format!("{name}: wait"))
     }
 
+    /// Waits until all output of a process that has exited is captured.
+    pub fn wait_for_end_of_output(&mut self) {
+        for reader in self.readers.drain(..) {
+            let _ = reader.join();
+        }
+    }
+
     /// Closes its standard input, waits until it exits, and returns all its output.
     ///
     /// # Errors
@@ -300,9 +319,7 @@ impl Running {
     pub fn finish(mut self, limit: Duration) -> Result<Finished> {
         self.close_input();
         let status = self.wait(limit)?;
-        for reader in self.readers.drain(..) {
-            let _ = reader.join();
-        }
+        self.wait_for_end_of_output();
         let mut captured = self.shared.lock();
         let (output, errors) = (std::mem::take(&mut captured.output), std::mem::take(&mut captured.errors));
         Ok(Finished { status, output, errors })
