@@ -23,6 +23,8 @@ pub enum Fault {
     Mute,
     /// Nothing arrives that is sent to it.
     Deaf,
+    /// Nothing that it sends to other machines arrives. Programs outside still reach it.
+    Apart,
     /// Its disk finishes no write.
     FrozenDisk,
     /// Its disk is full.
@@ -58,9 +60,10 @@ impl Network {
         let (pid, image) = (host.pid(), folder.with_extension("image"));
         let machine = Machine { id, host, bridge: self.0.pid(), data: folder.to_owned() };
         let (folder, image) = (folder.display(), image.display());
+        // Nodes run as root here, and would go on writing into blocks that are reserved for it.
         shell(&format!(
             "truncate --size {mebibytes}M {image}
-             mkfs.ext4 -q {image}
+             mkfs.ext4 -q -m 0 {image}
              mkdir {folder}
              nsenter --mount --target {pid} mount -o loop {image} {folder}"
         ))?;
@@ -81,6 +84,12 @@ impl Machine {
     #[must_use]
     pub fn address(&self) -> String {
         self.host.address()
+    }
+
+    /// The path of its disk for this process, which does not see the mount.
+    #[must_use]
+    pub fn disk(&self) -> PathBuf {
+        format!("/proc/{}/root{}", self.host.pid(), self.data.display()).into()
     }
 
     /// Has a node run on this machine, with its data on this disk.
@@ -108,8 +117,9 @@ impl Machine {
                 let to = if fails { "nomaster" } else { "master bridge" };
                 format!("nsenter --net --target {bridge} ip link set port-{id} {to}")
             }
-            Fault::Mute => {
-                let addresses = others.iter().map(|other| other.address()).chain([HERE.to_owned()]);
+            Fault::Mute | Fault::Apart => {
+                let outside = (fault == Fault::Mute).then(|| HERE.to_owned());
+                let addresses = others.iter().map(|other| other.address()).chain(outside);
                 let lose =
                     |address: String| format!("nsenter --net --target {pid} {} dev network\n", neighbour(&address));
                 addresses.map(lose).collect()
@@ -123,9 +133,9 @@ impl Machine {
                 let how = if fails { "--freeze" } else { "--unfreeze" };
                 format!("nsenter --mount --target {pid} fsfreeze {how} {data}")
             }
+            // The file keeps the space that it has got when the disk is full.
             Fault::FullDisk if fails => format!(
-                "nsenter --mount --target {pid} sh -c \
-                 'fallocate --length $(($(stat --file-system --format \"%a*%S\" {data}))) {data}/ballast'"
+                "nsenter --mount --target {pid} sh -c 'fallocate --length 1T {data}/ballast || test -s {data}/ballast'"
             ),
             Fault::FullDisk => format!("nsenter --mount --target {pid} rm -f {data}/ballast"),
         };
