@@ -11,8 +11,9 @@ use crate::nodes::{Builder, Listener, Nodes, Purpose};
 use crate::process::{Running, run_to_end};
 
 /// The user of all drivers, by certificate or by password.
-const USER: &str = "carol";
-const PASSWORD: &str = "carol-secret";
+pub const USER: &str = "carol";
+/// The password of that user.
+pub const PASSWORD: &str = "carol-secret";
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS";
@@ -91,8 +92,8 @@ pub fn start_with_access(builder: Builder, login: Option<Login>) -> Result<(Node
         parameters.push(("login", format!("{USER}:{PASSWORD}")));
     }
     allow_user(USER, &["--bootstrap-server", &open])?;
-    let addresses: Vec<_> = nodes.iter().flat_map(|node| node.listener("SECURED")).map(Listener::address).collect();
-    Ok((nodes, Access { bootstrap: addresses.join(","), parameters }))
+    let bootstrap = nodes.addresses("SECURED");
+    Ok((nodes, Access { bootstrap, parameters }))
 }
 
 /// Allows the user of the drivers these operations, through the open listener at `bootstrap`. `resource` has options of
@@ -106,7 +107,10 @@ pub fn allow(bootstrap: &str, resource: &[&str], operations: &[&str]) -> Result<
 
 /// Gives a user the rights that the scenarios need. `connection` has the options with which `kafka-acls` reaches the
 /// cluster.
-pub(crate) fn allow_user(user: &str, connection: &[&str]) -> Result<()> {
+///
+/// # Errors
+/// The cluster refuses.
+pub fn allow_user(user: &str, connection: &[&str]) -> Result<()> {
     RIGHTS.into_iter().try_for_each(|(resource, operations)| add_acls(user, connection, resource, operations))
 }
 

@@ -21,13 +21,29 @@ impl Certificates {
     /// # Errors
     /// The command fails.
     pub fn make(parent: &Path, more_hosts: &[String], user: &str) -> Result<Self> {
-        let folder = parent.join("certificates");
+        let Self { folder } = Self::below(parent);
         let hosts: String = more_hosts.iter().map(|host| format!(",{host}")).collect();
         let mut command = Command::new(binary()?);
         command.args(["certificates", "--node", &format!("localhost,127.0.0.1{hosts}"), "--user", user]);
         command.arg("--out").arg(&folder);
         run_to_end(command)?;
         Ok(Self { folder })
+    }
+
+    /// Those that [`make`](Self::make) has made below `parent`.
+    #[must_use]
+    pub fn below(parent: &Path) -> Self {
+        Self { folder: parent.join("certificates") }
+    }
+
+    /// Replaces the certificates of the nodes and the user by new ones of the same authority.
+    ///
+    /// # Errors
+    /// The command fails.
+    pub fn renew(&self) -> Result<()> {
+        let mut command = Command::new(binary()?);
+        command.args(["certificates", "--renew", "--out"]).arg(&self.folder);
+        run_to_end(command)
     }
 
     /// The path of a file or folder that the command has written.

@@ -3,9 +3,12 @@
 //! A host is a namespace of networks, mounts and processes, and a bridge in another namespace connects all hosts of a
 //! network. Each namespace is held by a process, and everything in it disappears with that process.
 
+use std::fs::File;
+use std::os::fd::AsFd;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::process::{Running, run_to_end};
 use crate::waiting::PATIENCE;
@@ -102,6 +105,17 @@ impl Host {
         there.arg(command.get_program()).args(command.get_args());
         there
     }
+}
+
+/// Gives this thread, and all that it starts from now on, a network with only a loopback interface.
+///
+/// # Errors
+/// This process is not root, or `ip` is missing.
+pub fn isolate() -> Result<()> {
+    let own = Namespaces::new("a network of its own", &["--net"])?;
+    let namespace = File::open(format!("/proc/{}/ns/net", own.pid))?;
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).context("enter the network")?;
+    shell("ip link set lo up")
 }
 
 /// Runs a script that ends with the first command that fails.

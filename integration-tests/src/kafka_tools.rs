@@ -13,7 +13,7 @@ use crate::requirement::Missing;
 use crate::tool_session::ToolSession;
 use crate::waiting::PATIENCE;
 
-const NAMES_AND_CLASSES: [(&str, &str); 32] = [
+const NAMES_AND_CLASSES: [(&str, &str); 33] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-broker-api-versions", "BrokerApiVersionsCommand"),
     ("kafka-client-metrics", "ClientMetricsCommand"),
@@ -43,6 +43,7 @@ const NAMES_AND_CLASSES: [(&str, &str); 32] = [
     ("kafka-streams-application-reset", "StreamsResetter"),
     ("kafka-streams-groups", "streams.StreamsGroupCommand"),
     ("kafka-topics", "TopicCommand"),
+    ("kafka-transactional-message-copier", "TransactionalMessageCopier"),
     ("kafka-transactions", "TransactionsCommand"),
     ("kafka-verifiable-consumer", "VerifiableConsumer"),
     ("kafka-verifiable-producer", "VerifiableProducer"),

@@ -249,6 +249,8 @@ impl Observer {
     /// Same as there, and those of `convert`.
     pub fn read<T>(&self, topic: &str, convert: impl Fn(&BorrowedMessage<'_>) -> Result<T>) -> Result<Vec<T>> {
         let mut settings = consumer_settings(&self.bootstrap, NO_GROUP, self.isolation);
+        // Retention may delete the first records while they are being read.
+        settings.set("auto.offset.reset", "earliest");
         // A partition may end with the marker of a transaction, which consumers do not receive.
         let consumer: BaseConsumer = settings.set("enable.partition.eof", "true").create().context("consumer")?;
         let mut missing = BTreeMap::new();

@@ -5,9 +5,9 @@ use std::fs;
 
 use anyhow::Result;
 
-use crate::access::allow_user;
+use crate::access::{USER, allow_user};
 use crate::certificates::Certificates;
-use crate::nodes::{Builder, Listener, Nodes, Purpose};
+use crate::nodes::{Builder, Nodes, Purpose};
 
 /// The account of all nodes.
 const ACCOUNT: &str = "SCRAM-SHA-512=[name=node,password=node-secret]";
@@ -28,7 +28,7 @@ const CLIENT_FILE: &str = "node-client.properties";
 /// # Errors
 /// The certificates cannot be made.
 pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
-    let certificates = Certificates::make(builder.folder(), more_hosts, "unused")?;
+    let certificates = Certificates::make(builder.folder(), more_hosts, USER)?;
     let client = format!("security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n{LOGIN}\n");
     fs::write(builder.folder().join(CLIENT_FILE), client + &certificates.trust_settings()?)?;
     Ok(builder
@@ -47,7 +47,12 @@ pub fn secure(builder: Builder, more_hosts: &[String]) -> Result<Builder> {
 /// # Errors
 /// The cluster refuses them.
 pub fn admit_clients(nodes: &Nodes) -> Result<()> {
-    let addresses: Vec<_> = nodes.iter().flat_map(|node| node.listener("NODES")).map(Listener::address).collect();
+    allow_user("ANONYMOUS", &as_node(nodes).each_ref().map(String::as_str))
+}
+
+/// The options with which a tool logs in as a node, and so has all rights, in a cluster that [`secure`] has described.
+#[must_use]
+pub fn as_node(nodes: &Nodes) -> [String; 4] {
     let file = nodes.folder().join(CLIENT_FILE).display().to_string();
-    allow_user("ANONYMOUS", &["--bootstrap-server", &addresses.join(","), "--command-config", &file])
+    ["--bootstrap-server".to_owned(), nodes.addresses("NODES"), "--command-config".to_owned(), file]
 }

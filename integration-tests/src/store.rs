@@ -49,13 +49,21 @@ pub trait Store {
 ///
 /// # Errors
 /// It does not start, or it is missing and everything is required.
-#[expect(clippy::print_stderr, reason = "a run must say that it tests another store")]
 pub fn start() -> Result<Box<dyn Store>> {
+    start_on("127.0.0.1")
+}
+
+/// The same on another address of this machine.
+///
+/// # Errors
+/// Same as [`start`].
+#[expect(clippy::print_stderr, reason = "a run must say that it tests another store")]
+pub fn start_on(host: &'static str) -> Result<Box<dyn Store>> {
     let cache = std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))).context("there is no home folder")?;
     let (program, folder) = (cache.join("dohle/seaweedfs-4.18/bin/weed"), temporary_folder()?);
     if program.is_file() {
-        return Ok(Box::new(SeaweedFs::create(program, folder)?));
+        return Ok(Box::new(SeaweedFs::create(program, folder, host)?));
     }
     skip(&Missing("SeaweedFS, which `scripts/setup bucket` installs".to_owned()))?;
     eprintln!("Testing tiered storage with a directory instead of SeaweedFS, which `scripts/setup bucket` installs.");
@@ -125,17 +133,18 @@ struct SeaweedFs {
     process: Option<Running>,
     program: PathBuf,
     folder: TempDir,
+    host: &'static str,
     services: [Service; 4],
 }
 
 impl SeaweedFs {
-    fn create(program: PathBuf, folder: TempDir) -> Result<Self> {
+    fn create(program: PathBuf, folder: TempDir, host: &'static str) -> Result<Self> {
         let key = json!({"accessKey": KEY_ID, "secretKey": SECRET});
         let identity = json!({"name": KEY_ID, "credentials": [key], "actions": ["Read", "Write", "List"]});
         fs::write(folder.path().join("s3.json"), json!({"identities": [identity]}).to_string())?;
         let service = |name| Service { name, port: free_port(), grpc_port: free_port() };
         let mut store =
-            Self { process: None, program, folder, services: ["s3", "filer", "master", "volume"].map(service) };
+            Self { process: None, program, folder, host, services: ["s3", "filer", "master", "volume"].map(service) };
         store.start()?;
         let create = format!("POST /buckets/{BUCKET}/");
         wait_for("SeaweedFS to create a bucket", PATIENCE, || store.ask_filer(&create).ok())?;
@@ -143,12 +152,12 @@ impl SeaweedFs {
     }
 
     fn s3_address(&self) -> String {
-        format!("127.0.0.1:{}", self.services[0].port)
+        format!("{}:{}", self.host, self.services[0].port)
     }
 
     /// The filer has the buckets as folders, and needs no signature. A missing folder is null.
     fn ask_filer(&self, request: &str) -> Result<Value> {
-        let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", self.services[1].port))?, String::new());
+        let (mut stream, mut response) = (TcpStream::connect((self.host, self.services[1].port))?, String::new());
         stream.set_read_timeout(Some(PATIENCE))?;
         write!(stream, "{request} HTTP/1.0\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n")?;
         let mut stream = BufReader::new(stream);
@@ -183,7 +192,7 @@ impl Store for SeaweedFs {
         let mut command = Command::new(&self.program);
         // It would take credentials and proxies from the environment.
         command.env_clear().current_dir(&self.folder);
-        command.args(["-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false"]);
+        command.args(["-logtostderr", "server", "-dir=.", &format!("-ip={}", self.host), "-master.telemetry=false"]);
         command.args(["-master.peers=none", "-volume.max=64", "-volume.minFreeSpace=0"]);
         command.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]);
         for Service { name, port, grpc_port } in &self.services {

@@ -33,6 +33,7 @@ pub(crate) fn play(play: &Play) -> Result<()> {
     }
     let consumer = consumer(play, Watching { assignments: true, ..Watching::default() }, &settings)?;
     consumer.subscribe(&[&play.topic])?;
+    let retries_logins = play.parameters.get("logins").is_some_and(|it| it == "retry");
     while !told.load(Ordering::Relaxed) {
         match consumer.poll(POLL) {
             None => {}
@@ -45,6 +46,9 @@ pub(crate) fn play(play: &Play) -> Result<()> {
                 }
             }
             Some(Err(error)) if is_passing(&error) => {}
+            // librdkafka reports a login without an answer as one that has failed, and then tries again.
+            Some(Err(error))
+                if retries_logins && error.rdkafka_error_code() == Some(RDKafkaErrorCode::Authentication) => {}
             Some(Err(error)) => return Err(error).context("poll"),
         }
     }
