@@ -60,6 +60,7 @@ MODULE ?=
 CLASS ?=
 METHOD ?=
 # The part of the passing tests that `make conformance-slice` runs, and for how long. Successive numbers spread evenly.
+# MINUTES is also the length of `make soak`.
 TURN ?= $(shell git rev-list --count HEAD)
 MINUTES ?= 10
 
@@ -183,6 +184,14 @@ upgrade: setup-clients quick ## Upgrade a cluster node by node from another buil
 	$(BUILD_FOR_TESTS) --bin failover
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/failover" upgrade $(if $(FROM),--from '$(FROM)') --out "$(CARGO_TARGET_DIR)/upgrade" $(ARGS)
+
+.PHONY: soak
+soak: setup-clients $(if $(DOHLE_BIN),,quick) ## Run everything at once under random faults, and look for losses and growth (MINUTES, SEED, FROM=another build, ARGS=--help)
+	@scripts/setup soak || echo "The soak says what it leaves out." >&2
+	$(BUILD_FOR_TESTS) --bin soak --bin librdkafka-driver
+	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
+		"$(CARGO_TARGET_DIR)/debug/soak" --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(if $(FROM),--from '$(FROM)') \
+		--out "$(CARGO_TARGET_DIR)/soak" $(ARGS)
 
 .PHONY: journeys
 journeys: setup-clients quick ## Replace running Kafkas of 3.9 to 4.4 node by node under load, and go back (FILTER=kafka_3_9 selects by the start of the name)
