@@ -68,7 +68,7 @@ MINUTES ?= 10
 # Both `setup` and `quick` may compile RocksDB.
 .NOTPARALLEL:
 .PHONY: help prerequisites setup setup-clients build quick run cluster compile-release compile-tests test test-checked simulate simulate-quorum simulate-tiering simulate-mirroring lint verify fix conformance conformance-slice ledger \
-	differential failover upgrade chart kubernetes endurance bench bench-quick bench-report figures console-figures package
+	differential failover upgrade chart kubernetes endurance scale bench bench-quick bench-report figures console-figures package
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -211,6 +211,10 @@ kubernetes: quick ## Install, roll, grow and shrink the Helm chart's cluster und
 endurance: quick ## Commit 100 million offsets and compact 10 million keys; continues an interrupted run (ARGS="--keys ...")
 	$(BUILD) --bin dohle-bench
 	"$(BENCH)" endurance --dohle "$(DOHLE)" --data "$(CARGO_TARGET_DIR)/endurance" $(ARGS)
+
+scale: quick ## Measure the metadata of 100 brokers and a million partitions (ARGS="--partitions 100000", see --help)
+	$(BUILD) --bin dohle-scale
+	"$(CARGO_TARGET_DIR)/quick/dohle-scale" --dohle "$(DOHLE)" $(ARGS)
 
 # The load generator and the floor are fully optimised here, like the broker.
 bench: build ## Benchmark Dohle, Apache Kafka and the floor (ARGS="--part clients" or "--rows 1-7 --without-kafka", see --help)
