@@ -46,13 +46,9 @@ pub(crate) struct Footprint {
 impl Footprint {
     /// Counts all topics of an image.
     pub(crate) fn of(image: &Image) -> Self {
-        let mut footprint = Self::default();
-        for topic in image.topics() {
-            footprint.metadata_bytes += metadata_bytes(image, topic);
-            topic.partitions().for_each(|(_, partition)| footprint.add_replicas(partition.replicas.iter().copied()));
-        }
-        footprint.metadata_bytes += image.mirrors().all().map(|it| copies_bytes(image, &it.name)).sum::<usize>();
-        footprint
+        let topics: usize = image.topics().map(|topic| metadata_bytes(image, topic)).sum();
+        let copies: usize = image.mirrors().all().map(|it| copies_bytes(image, &it.name)).sum();
+        Self { metadata_bytes: topics + copies, replicas: image.partition_counts().replicas.clone() }
     }
 
     /// The bytes on a node that hosts no replicas.

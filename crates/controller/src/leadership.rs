@@ -1,6 +1,7 @@
 //! Changes of leadership and ISR when a broker joins or leaves.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_metadata::{PartitionImage, TopicImage};
@@ -18,7 +19,18 @@ const UNCLEAN_ELECTIONS_MAX: usize = 1000;
 
 /// Whether a broker leads any partition.
 pub(crate) fn leads_any(context: &Context<'_>, broker: BrokerId) -> bool {
-    context.image.partitions().any(|(_, _, partition)| partition.leader == Some(broker))
+    context.image.partition_counts().leaders.contains_key(&broker)
+}
+
+/// The partitions of which a broker is an in-sync or an eligible replica. Free for one that has left them all.
+fn complete_replicas<'a>(
+    context: &Context<'a>,
+    broker: BrokerId,
+) -> impl Iterator<Item = (&'a Arc<TopicImage>, PartitionIndex, &'a PartitionImage)> + use<'a> {
+    let count = context.image.partition_counts().complete_replicas.get(&broker).copied().unwrap_or(0);
+    let is_complete =
+        move |it: &PartitionImage| it.isr.contains(&broker) || it.eligible_leader_replicas.contains(&broker);
+    context.image.partitions().filter(move |(.., partition)| is_complete(partition)).take(count)
 }
 
 /// Removes a broker from every ISR and from all leaderships, because it is fenced, shutting down, or gone.
@@ -32,10 +44,7 @@ pub(crate) fn broker_returns_damaged(context: &Context<'_>, broker: BrokerId) ->
     if !context.keeps_eligible_replicas() {
         return broker_leaves(context, broker);
     }
-    let concerned = context.image.partitions().filter(|(_, _, partition)| {
-        partition.isr.contains(&broker) || partition.eligible_leader_replicas.contains(&broker)
-    });
-    let changes = concerned.filter_map(|(topic, index, partition)| {
+    let changes = complete_replicas(context, broker).filter_map(|(topic, index, partition)| {
         let election = allowed_election(context, topic);
         PartitionChange::new(context, topic, partition).elect(election).without_damaged(broker).record(topic.id, index)
     });
@@ -52,8 +61,8 @@ fn leave_where(
     broker: BrokerId,
     concerns: impl Fn(&PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
-    let concerned =
-        context.image.partitions().filter(|(_, _, partition)| partition.isr.contains(&broker) && concerns(partition));
+    let concerned = complete_replicas(context, broker)
+        .filter(|(_, _, partition)| partition.isr.contains(&broker) && concerns(partition));
     let changes = concerned.filter_map(|(topic, index, partition)| {
         let change =
             PartitionChange::new(context, topic, partition).elect(allowed_election(context, topic)).without(broker);
@@ -64,8 +73,7 @@ fn leave_where(
 
 /// Elects leaders for partitions without one, when a broker is about to be unfenced.
 pub(crate) fn broker_returns(context: &Context<'_>, broker: BrokerId) -> Vec<MetadataRecord> {
-    let leaderless = context.image.partitions().filter(|(_, _, partition)| partition.leader.is_none());
-    let changes = leaderless.filter_map(|(topic, index, partition)| {
+    let changes = context.image.leaderless_partitions().filter_map(|(topic, index, partition)| {
         let election = allowed_election(context, topic);
         PartitionChange::new(context, topic, partition).elect(election).with_returning(broker).record(topic.id, index)
     });
@@ -74,8 +82,8 @@ pub(crate) fn broker_returns(context: &Context<'_>, broker: BrokerId) -> Vec<Met
 
 /// Elects leaders for partitions without one, where an unclean election is allowed.
 pub(crate) fn unclean_elections(context: &Context<'_>) -> Vec<MetadataRecord> {
-    let leaderless = context.image.partitions().filter(|(_, _, partition)| partition.leader.is_none());
-    let allowed = leaderless.filter(|(topic, ..)| context.allows_unclean_election(&topic.name));
+    let allowed =
+        context.image.leaderless_partitions().filter(|(topic, ..)| context.allows_unclean_election(&topic.name));
     let changes = allowed.filter_map(|(topic, index, partition)| {
         PartitionChange::new(context, topic, partition).elect(Election::Unclean).record(topic.id, index)
     });

@@ -25,7 +25,7 @@ pub fn partition_budget_feature(config: &ServerConfig) -> Option<(&'static str, 
 }
 
 /// The bytes that the topics of `image` take on the broker with this `config`, and those that they may take. `None` if
-/// its memory has no limit. Looks at every partition.
+/// its memory has no limit. Looks at every topic.
 #[must_use]
 pub fn partition_budget_use(config: &ServerConfig, image: &Image) -> Option<(usize, usize)> {
     let budget_bytes = own_budget_mib(config)? << 20;

@@ -14,6 +14,7 @@ use crate::config_resource::ConfigResource;
 use crate::controller_image::ControllerImage;
 use crate::dohle_state::DohleState;
 use crate::mirrors::Mirrors;
+use crate::partition_counts::PartitionCounts;
 use crate::topic_image::{PartitionImage, TopicImage};
 
 /// A cluster's metadata as of one entry of the metadata log. Clones share their data and are nearly free. Only
@@ -26,6 +27,7 @@ pub struct Image {
     pub(crate) controllers: RedBlackTreeMapSync<i32, ControllerImage>,
     pub(crate) topics: RedBlackTreeMapSync<TopicName, Arc<TopicImage>>,
     pub(crate) topic_names: RedBlackTreeMapSync<TopicId, TopicName>,
+    pub(crate) partition_counts: Arc<PartitionCounts>,
     /// Topic names that contain `.` or `_`, by the form in which they collide.
     pub(crate) colliding_names: RedBlackTreeMapSync<String, Vec<TopicName>>,
     pub(crate) configs: RedBlackTreeMapSync<ConfigResource, RedBlackTreeMapSync<String, String>>,
@@ -47,6 +49,7 @@ impl Default for Image {
             controllers: RedBlackTreeMapSync::new_sync(),
             topics: RedBlackTreeMapSync::new_sync(),
             topic_names: RedBlackTreeMapSync::new_sync(),
+            partition_counts: Arc::default(),
             colliding_names: RedBlackTreeMapSync::new_sync(),
             configs: RedBlackTreeMapSync::new_sync(),
             acls: Acls::default(),
@@ -111,6 +114,17 @@ impl Image {
     /// Every partition with its topic, ordered by name and index.
     pub fn partitions(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
         self.topics().flat_map(|topic| topic.partitions().map(move |(index, partition)| (topic, index, partition)))
+    }
+
+    /// Sums over all partitions, which cost nothing to read.
+    #[must_use]
+    pub fn partition_counts(&self) -> &PartitionCounts {
+        &self.partition_counts
+    }
+
+    /// The partitions without a leader, in the order of [`Self::partitions`]. Free if there are none.
+    pub fn leaderless_partitions(&self) -> impl Iterator<Item = (&Arc<TopicImage>, PartitionIndex, &PartitionImage)> {
+        self.partitions().filter(|(.., partition)| partition.leader.is_none()).take(self.partition_counts.leaderless)
     }
 
     /// Finds a registered broker.

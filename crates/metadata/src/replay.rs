@@ -268,6 +268,8 @@ impl Replay {
         let Some(name) = self.to.topic_names.get(&id).cloned() else {
             return Err(ReplayError::UnknownTopic(id));
         };
+        let counts = Arc::make_mut(&mut self.to.partition_counts);
+        self.to.topics[&name].partitions().for_each(|(_, partition)| counts.remove(partition));
         self.to.topic_names.remove_mut(&id);
         self.to.topics.remove_mut(&name);
         self.end_mirror_topic(id);
@@ -288,7 +290,25 @@ impl Replay {
         Ok(())
     }
 
-    /// Returns the partitions of a topic for modification.
+    /// Inserts or replaces a partition.
+    fn put_partition(&mut self, id: TopicId, index: PartitionIndex, partition: PartitionImage) {
+        let name = self.to.topic_names.get(&id).expect("the topic was just found");
+        let topic = Arc::make_mut(self.to.topics.get_mut(name).expect("every topic id maps to an existing topic"));
+        let counts = Arc::make_mut(&mut self.to.partition_counts);
+        counts.add(&partition);
+        if let Some(replaced) = topic.partition(index) {
+            counts.remove(replaced);
+        }
+        topic.partitions.insert_mut(index, partition);
+        self.touched.topics.insert(id);
+    }
+
+    /// Finds a partition of a topic that must exist.
+    fn partition(&self, id: TopicId, index: PartitionIndex) -> Result<Option<&PartitionImage>, ReplayError> {
+        Ok(self.to.topic_by_id(id).ok_or(ReplayError::UnknownTopic(id))?.partition(index))
+    }
+
+    /// Returns the partitions of a topic, to change their epochs. Anything else would make the counts wrong.
     pub(crate) fn partitions_of(
         &mut self,
         id: TopicId,
@@ -325,19 +345,17 @@ impl Replay {
             last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
         };
         check(&image).map_err(impossible)?;
-        let partitions = self.partitions_of(topic)?;
-        if partitions.contains_key(&partition) {
+        if self.partition(topic, partition)?.is_some() {
             return Err(impossible("it already exists"));
         }
-        partitions.insert_mut(partition, image);
+        self.put_partition(topic, partition, image);
         Ok(())
     }
 
     fn change_partition(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
         let (topic, partition) = (TopicId(record.topic_id), PartitionIndex(record.partition_id));
         let impossible = |reason| ReplayError::ImpossiblePartition { topic, partition, reason };
-        let partitions = self.partitions_of(topic)?;
-        let current = partitions.get(&partition).ok_or(ReplayError::UnknownPartition { topic, partition })?;
+        let current = self.partition(topic, partition)?.ok_or(ReplayError::UnknownPartition { topic, partition })?;
         let mut image = current.clone();
         let change = |list: &mut Vec<BrokerId>, new: &Option<Vec<i32>>| {
             if let Some(new) = new {
@@ -363,7 +381,7 @@ impl Replay {
         }
         image.partition_epoch.0 = image.partition_epoch.0.wrapping_add(1);
         check(&image).map_err(impossible)?;
-        partitions.insert_mut(partition, image);
+        self.put_partition(topic, partition, image);
         Ok(())
     }
 
@@ -386,7 +404,7 @@ impl Replay {
                 image.eligible_leader_replicas.clear();
                 image.last_known_elr.clear();
                 image.partition_epoch.0 += 1;
-                self.partitions_of(topic.id)?.insert_mut(index, image);
+                self.put_partition(topic.id, index, image);
             }
         }
         Ok(())

@@ -15,15 +15,10 @@ pub(super) fn controller(values: &mut Values, controller: &ControllerHandle) {
     values.set(&ACTIVE_BROKERS, image.brokers().filter(|broker| !broker.fenced).count());
     values.set(&FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
     values.set(&GLOBAL_TOPICS, image.topic_count());
-    let (mut all, mut offline, mut imbalanced) = (0_usize, 0_usize, 0_usize);
-    for (_, _, partition) in image.partitions() {
-        all += 1;
-        offline += usize::from(partition.leader.is_none());
-        imbalanced += usize::from(partition.leader.as_ref() != partition.replicas.first());
-    }
-    values.set(&GLOBAL_PARTITIONS, all);
-    values.set(&OFFLINE_PARTITIONS, offline);
-    values.set(&PREFERRED_IMBALANCE, imbalanced);
+    let partitions = image.partition_counts();
+    values.set(&GLOBAL_PARTITIONS, partitions.all);
+    values.set(&OFFLINE_PARTITIONS, partitions.leaderless);
+    values.set(&PREFERRED_IMBALANCE, partitions.imbalanced);
     let run = image.balance_run();
     values.by_label(&BALANCING, Trigger::ALL.map(|trigger| (trigger.name(), run.trigger == Some(trigger))));
     values.by_label(&BALANCING_MOVES, [("copying", run.moves.len()), ("planned", run.planned)]);

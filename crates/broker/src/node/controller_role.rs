@@ -264,7 +264,7 @@ async fn restore_preferred_leaders(controller: ControllerHandle, interval: Durat
 async fn elect_unclean_leaders(controller: ControllerHandle, interval: Duration) {
     loop {
         sleep(interval).await;
-        if controller.is_active() && controller.image().partitions().any(|(.., partition)| partition.leader.is_none()) {
+        if controller.is_active() && controller.image().partition_counts().leaderless > 0 {
             controller.elect_unclean_leaders().await;
         }
     }
@@ -283,7 +283,7 @@ fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
         })
     };
     let misplaced = image.partitions().filter(|(.., partition)| is_misplaced(partition));
-    for (topic, index, _) in misplaced.take(ELECTIONS_MAX) {
+    for (topic, index, _) in misplaced.take(ELECTIONS_MAX.min(image.partition_counts().imbalanced)) {
         let name = topic.name.as_str();
         match found.last_mut().filter(|last| last.topic == name) {
             Some(last) => last.partitions.push(index.0),

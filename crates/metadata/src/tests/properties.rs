@@ -9,7 +9,7 @@ use dohle_protocol::{Reader, Writer};
 use proptest::prelude::*;
 
 use super::history::{replay, steps};
-use crate::{Delta, Image, Replay};
+use crate::{BrokerCounts, Delta, Image, PartitionCounts, PartitionImage, Replay};
 
 /// Encodes and decodes a record, as in a log or a snapshot.
 fn through_bytes(record: &MetadataRecord) -> MetadataRecord {
@@ -117,6 +117,27 @@ proptest! {
             again.apply(record).unwrap();
         }
         prop_assert_eq!(again.image(), &*first.to);
+    }
+
+    #[test]
+    fn counts_equal_a_walk_over_all_partitions(steps in steps()) {
+        let image = replay(Arc::default(), 1, &steps).0.to;
+        let partitions = || image.partitions().map(|(.., partition)| partition);
+        let by_broker = |brokers: fn(&PartitionImage) -> Vec<BrokerId>| {
+            let mut counts = BrokerCounts::new();
+            partitions().flat_map(brokers).for_each(|id| *counts.entry(id).or_default() += 1);
+            counts
+        };
+        let walked = PartitionCounts {
+            all: partitions().count(),
+            leaderless: partitions().filter(|it| it.leader.is_none()).count(),
+            imbalanced: partitions().filter(|it| it.leader != Some(it.replicas[0])).count(),
+            leaders: by_broker(|it| Vec::from_iter(it.leader)),
+            replicas: by_broker(|it| it.replicas.clone()),
+            complete_replicas: by_broker(|it| [&it.isr[..], &it.eligible_leader_replicas].concat()),
+        };
+        prop_assert_eq!(image.partition_counts(), &walked);
+        prop_assert_eq!(image.leaderless_partitions().count(), walked.leaderless);
     }
 
     #[test]
