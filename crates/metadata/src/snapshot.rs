@@ -23,6 +23,21 @@ impl Image {
     /// The records that create this image from an empty one.
     #[must_use]
     pub fn to_records(&self) -> Vec<MetadataRecord> {
+        self.records().collect()
+    }
+
+    /// Like [`Self::to_records`], but makes those of the partitions one by one. All at once, they take about as much
+    /// memory as the image.
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let topics = self.topics().flat_map(|topic| {
+            let record = TopicRecord { name: topic.name.as_str().to_owned(), topic_id: topic.id.0 };
+            let partitions = topic.partitions().map(|(index, partition)| partition.to_record(topic.id, index).into());
+            std::iter::once(MetadataRecord::from(record)).chain(partitions)
+        });
+        self.records_before_topics().into_iter().chain(topics).chain(self.records_after_topics())
+    }
+
+    fn records_before_topics(&self) -> Vec<MetadataRecord> {
         let mut records: Vec<MetadataRecord> = Vec::new();
         let features = self.features();
         records.extend(features.map(|(name, feature_level)| {
@@ -31,11 +46,11 @@ impl Image {
         self.broker_records(&mut records);
         records.extend(self.controllers().map(|controller| controller_record(controller).into()));
         records.extend(self.dohle_state.to_record());
-        for topic in self.topics() {
-            let topic_id = topic.id.0;
-            records.push(TopicRecord { name: topic.name.as_str().to_owned(), topic_id }.into());
-            records.extend(topic.partitions().map(|(index, partition)| partition.to_record(topic.id, index).into()));
-        }
+        records
+    }
+
+    fn records_after_topics(&self) -> Vec<MetadataRecord> {
+        let mut records: Vec<MetadataRecord> = Vec::new();
         for (resource, configs) in self.configs.iter() {
             let (resource_type, resource_name) = resource.type_and_name();
             records.extend(configs.iter().map(|(name, value)| {

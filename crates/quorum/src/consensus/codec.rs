@@ -4,6 +4,7 @@
 //! Every value starts with its format version. Numbers are big-endian. Strings, bytes and arrays have Kafka's compact
 //! lengths, which are checked against the number of remaining bytes.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -161,9 +162,14 @@ fn write_batch(writer: &mut Writer, batch: &Batch) {
     write_unsigned(writer, batch.decided_in);
     writer.int64(batch.decided_at_ms);
     writer.array_length(batch.records.len(), true);
-    for record in &batch.records {
-        let mut frame = Writer::new();
-        record.encode_frame(&mut frame);
+    write_records(writer, &batch.records);
+}
+
+fn write_records(writer: &mut Writer, records: impl IntoIterator<Item: Borrow<MetadataRecord>>) {
+    let mut frame = Writer::new();
+    for record in records {
+        frame.clear();
+        record.borrow().encode_frame(&mut frame);
         writer.bytes(frame.as_slice(), true);
     }
 }
@@ -177,23 +183,23 @@ fn read_batch(reader: &mut Reader<'_>) -> Result<Batch, DecodeError> {
 }
 
 /// Encodes records for a broker that follows the metadata. Their number is not written, and so has no limit.
-pub(crate) fn encode_records(records: &[MetadataRecord]) -> Bytes {
-    encode(|writer| {
-        for record in records {
-            let mut frame = Writer::new();
-            record.encode_frame(&mut frame);
-            writer.bytes(frame.as_slice(), true);
-        }
-    })
+pub(crate) fn encode_records(records: impl IntoIterator<Item: Borrow<MetadataRecord>>) -> Bytes {
+    encode(|writer| write_records(writer, records))
 }
 
 pub(crate) fn decode_records(bytes: &Bytes) -> io::Result<Vec<MetadataRecord>> {
+    let mut records = Vec::new();
+    visit_records(bytes, |record| records.push(record))?;
+    Ok(records)
+}
+
+/// Like [`decode_records`], for more records than should be in memory at a time.
+pub(crate) fn visit_records(bytes: &Bytes, mut visit: impl FnMut(MetadataRecord)) -> io::Result<()> {
     decode(bytes, "metadata from the controller", |reader| {
-        let mut records = Vec::new();
         while reader.remaining() > 0 {
-            records.push(read_record(reader)?);
+            visit(read_record(reader)?);
         }
-        Ok(records)
+        Ok(())
     })
 }
 

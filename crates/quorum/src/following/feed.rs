@@ -153,7 +153,7 @@ impl MetadataFeed {
             }
             MissingMetadata::Snapshot(image) => {
                 response.snapshot_offset = image.metadata_offset();
-                let encode = move || codec::encode_records(&image.to_records());
+                let encode = move || codec::encode_records(image.records());
                 response.snapshot = Some(self.offload.run(encode).await);
             }
         }

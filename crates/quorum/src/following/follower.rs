@@ -438,10 +438,15 @@ pub fn replay_response(
 /// The change that the snapshot in a response makes, if there is one.
 fn replay_snapshot(image: Arc<Image>, answer: &FollowMetadataResponse) -> Result<Option<Delta>, ResponseReplayError> {
     let Some(snapshot) = &answer.snapshot else { return Ok(None) };
-    let (records, offset) = (codec::decode_records(snapshot)?, answer.snapshot_offset);
-    let newer =
-        Image::from_records(offset, &records).map_err(|error| ResponseReplayError::Snapshot { offset, error })?;
-    Ok(Some(Delta::to_snapshot(image, Arc::new(newer))))
+    let offset = answer.snapshot_offset;
+    let (mut replay, mut replayed) = (Replay::new(Arc::default(), offset), Ok(()));
+    codec::visit_records(snapshot, |record| {
+        if replayed.is_ok() {
+            replayed = replay.apply(&record);
+        }
+    })?;
+    replayed.map_err(|error| ResponseReplayError::Snapshot { offset, error })?;
+    Ok(Some(Delta::to_snapshot(image, replay.finish().to)))
 }
 
 fn replay_entries(

@@ -73,7 +73,7 @@ impl BrokerFiles {
         let body = codec::encode(|writer| {
             writer.bytes(self.cluster_id.as_bytes(), true);
             [point.offset, point.epoch, point.decided_at_ms].into_iter().for_each(|number| writer.int64(number));
-            writer.bytes(&codec::encode_records(&image.to_records()), true);
+            writer.bytes(&codec::encode_records(image.records()), true);
         });
         let bytes = [&crc32c::crc32c(&body).to_be_bytes(), &body[..]].concat();
         let has_room = SnapshotSpace::of(&self.disk, &self.directory).and_then(|room| room.check(bytes.len()));

@@ -280,7 +280,7 @@ impl SnapshotWriter<'_> {
         control_record(&mut header, timestamp, KRaftVersionRecord::TYPE, &encode(&version));
         control_record(&mut header, timestamp, VotersRecord::TYPE, &encode(&voters(&contents.membership)));
         self.batch(header)?;
-        self.records(timestamp, contents.image.to_records().into_iter())?;
+        self.records(timestamp, contents.image.records())?;
         self.footer(timestamp)
     }
 
