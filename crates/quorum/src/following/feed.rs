@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use dohle_metadata::founding::Founding;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
 use dohle_seams::{Environment, Offload, OffloadExt, Randomness, RandomnessExt};
 use openraft::ReadPolicy;
@@ -17,7 +16,7 @@ use crate::consensus::codec;
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::types::{Raft, SeededRuntime};
 use crate::following::follower::METADATA_LOST;
-use crate::following::subscription::{MetadataProvenance, MissingMetadata, Publications, RecentEntry};
+use crate::following::subscription::{MetadataProvenance, MissingMetadata, Publications};
 
 /// Serves the metadata that this replica has applied.
 #[derive(Clone, Debug)]
@@ -144,13 +143,7 @@ impl MetadataFeed {
             ..Default::default()
         };
         match behind {
-            MissingMetadata::Entries(entries) => {
-                let entry = |RecentEntry { point, records }| MetadataEntry {
-                    offset: point.offset,
-                    records: codec::encode_records(&records),
-                };
-                response.entries = entries.into_iter().map(entry).collect();
-            }
+            MissingMetadata::Entries(entries) => response.entries = entries,
             MissingMetadata::Snapshot(image) => {
                 response.snapshot_offset = image.metadata_offset();
                 let encode = move || codec::encode_records(image.records());

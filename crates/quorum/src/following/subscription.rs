@@ -6,14 +6,17 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use dohle_metadata::founding::{Founding, FoundingState};
 use dohle_metadata::{Delta, Image};
+use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
 use dohle_protocol::records::metadata::MetadataRecord;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use crate::consensus::codec;
 use crate::following::broker_progress::BrokerProgress;
 
-/// The number of records kept for followers. A follower that is further behind receives a snapshot.
-const RECENT_RECORDS_MAX: usize = if cfg!(test) { 100 } else { 20_000 };
+/// A follower that is further behind than so many entries receives a snapshot. In a small cluster, so does one that
+/// is further behind than so many records.
+const RECENT_MAX: usize = if cfg!(test) { 100 } else { 20_000 };
 /// The number of points kept to recognize followers with another history.
 const POINTS_MAX: usize = 20_000;
 
@@ -42,28 +45,37 @@ pub struct MetadataProvenance {
     pub decided_at_ms: i64,
 }
 
-/// One applied entry.
-#[derive(Clone, Debug)]
-pub(crate) struct RecentEntry {
-    pub(crate) point: MetadataProvenance,
-    pub(crate) records: Arc<[MetadataRecord]>,
-}
-
 /// The last applied entries, without gaps.
 #[derive(Debug, Default)]
 struct RecentEntries {
-    entries: VecDeque<RecentEntry>,
+    /// Each is encoded once for all followers, and has the number of its records.
+    entries: VecDeque<(MetadataEntry, usize)>,
     record_count: usize,
 }
 
 impl RecentEntries {
-    fn push(&mut self, point: MetadataProvenance, records: Vec<MetadataRecord>) {
+    /// Adds the entry that has resulted in `image`.
+    ///
+    /// The failure of a broker changes all of its partitions in one entry, and must not make every other broker fetch
+    /// a snapshot. So more is kept in a larger cluster, and an entry of any size stays until enough has followed it.
+    fn push(&mut self, image: &Image, records: &[MetadataRecord]) {
+        let entry = MetadataEntry { offset: image.metadata_offset(), records: codec::encode_records(records) };
+        self.entries.push_back((entry, records.len()));
         self.record_count += records.len();
-        self.entries.push_back(RecentEntry { point, records: records.into() });
-        while self.record_count > RECENT_RECORDS_MAX || self.entries.len() > RECENT_RECORDS_MAX {
-            let Some(entry) = self.entries.pop_front() else { return };
-            self.record_count -= entry.records.len();
+        let enough = RECENT_MAX.max(image.partition_counts().all / 2);
+        while let Some((_, count)) = self.entries.front()
+            && (self.record_count - count >= enough || self.entries.len() > RECENT_MAX)
+        {
+            self.record_count -= count;
+            self.entries.pop_front();
         }
+    }
+
+    /// The entries after `offset`, unless some of them are no longer kept.
+    fn after(&self, offset: i64) -> Option<Vec<MetadataEntry>> {
+        let (first, _) = self.entries.front()?;
+        let known = usize::try_from(offset.checked_sub(first.offset - 1)?).ok()?;
+        Some(self.entries.iter().skip(known).map(|(entry, _)| entry.clone()).collect())
     }
 }
 
@@ -82,8 +94,9 @@ impl History {
         *self.points.back().expect("there is always a last point")
     }
 
-    /// Adds a change, with the records of its entry. `None` stands for a change of several entries that are not known.
-    fn push(&mut self, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
+    /// Adds the change to `image`, with the records of its entry. `None` stands for a change of several entries that
+    /// are not known.
+    fn push(&mut self, image: &Image, end: MetadataProvenance, records: Option<Vec<MetadataRecord>>) {
         if records.is_none() {
             self.points.clear();
         }
@@ -92,7 +105,7 @@ impl History {
             self.points.pop_front();
         }
         match (&mut self.recent, records) {
-            (Some(recent), Some(records)) => recent.push(end, records),
+            (Some(recent), Some(records)) => recent.push(image, &records),
             (Some(recent), None) => *recent = RecentEntries::default(),
             (None, _) => {}
         }
@@ -108,7 +121,7 @@ impl History {
 #[derive(Debug)]
 pub(crate) enum MissingMetadata {
     /// The entries after the follower's offset, in order. Empty if it is up to date.
-    Entries(Vec<RecentEntry>),
+    Entries(Vec<MetadataEntry>),
     /// The complete metadata at the last committed point, because some of the missing entries are no longer kept.
     Snapshot(Arc<Image>),
 }
@@ -207,17 +220,8 @@ impl Publications {
         if offset >= end.offset {
             return (end, MissingMetadata::Entries(Vec::new()));
         }
-        let entries = history.recent.as_ref().map(|recent| &recent.entries);
-        // Offsets have no gaps, so the first kept entry shows whether all missing ones are kept.
-        let is_at_hand =
-            entries.and_then(|entries| entries.front()).is_some_and(|first| first.point.offset <= offset + 1);
-        match entries {
-            Some(entries) if is_at_hand => {
-                let missing = entries.iter().skip_while(|entry| entry.point.offset <= offset).cloned().collect();
-                (end, MissingMetadata::Entries(missing))
-            }
-            _ => (end, MissingMetadata::Snapshot(self.image())),
-        }
+        let entries = history.recent.as_ref().and_then(|recent| recent.after(offset));
+        (end, entries.map_or_else(|| MissingMetadata::Snapshot(self.image()), MissingMetadata::Entries))
     }
 
     /// Publishes the next change, which must start at the current image, and ends at `end`. `records` are the records
@@ -232,7 +236,7 @@ impl Publications {
         // never misses an entry.
         let mut slots = self.slots.lock();
         let mut history = self.history.lock();
-        history.push(end, records);
+        history.push(&delta.to, end, records);
         self.image.store(Arc::clone(&delta.to));
         slots.retain(|slot| {
             let Some(slot) = slot.upgrade() else { return false };

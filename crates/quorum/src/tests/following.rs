@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_controller::Requester;
+use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
 use dohle_protocol::messages::{CreateTopicsRequest, DescribeQuorumResponse, FollowMetadataRequest};
 use dohle_protocol::{ApiKey, Message, Reader};
@@ -132,6 +133,31 @@ fn follower_has_the_same_metadata_as_the_quorum() {
             cluster.caught_up(&early).await;
         });
     }
+}
+
+/// As when a broker with many partitions fails. A snapshot for each of the others would take far longer.
+#[test]
+fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() {
+    simulate(11, async {
+        let cluster = Cluster::start(11).await;
+        let (controller, feed) = (cluster.quorum.controller(), cluster.quorum.feed());
+        join(&controller, 1).await;
+        let offset = controller.image().metadata_offset();
+        let request = FollowMetadataRequest { cluster_id: CLUSTER_ID.to_owned(), offset, ..Default::default() };
+        let create = async |name: &str, num_partitions| {
+            let topic =
+                CreatableTopic { name: name.to_owned(), num_partitions, replication_factor: 1, ..Default::default() };
+            let topics = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
+            assert_eq!(controller.ask(topics).await.unwrap().topics[0].error_code, 0);
+            feed.follow(request.clone()).await
+        };
+        let first = create("a", 400).await;
+        assert_eq!((first.entries.len(), first.snapshot), (1, None));
+        let second = create("b", 300).await;
+        assert_eq!((second.entries.len(), second.snapshot), (2, None));
+        assert_eq!(first.entries[0].records.as_ptr(), second.entries[0].records.as_ptr(), "it is encoded once");
+        assert!(create("c", 200).await.snapshot.is_some());
+    });
 }
 
 #[test]
