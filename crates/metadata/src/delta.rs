@@ -1,21 +1,24 @@
 //! The difference between two images.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dohle_model::{BrokerId, TopicId, TopicName};
+use dohle_model::{BrokerId, PartitionIndex, TopicId, TopicName};
 use dohle_security::Acls;
 
 use crate::accounts::Accounts;
 use crate::config_resource::ConfigResource;
 use crate::image::Image;
 use crate::mirrors::Mirrors;
+use crate::topic_image::{PartitionImage, TopicImage};
 
 /// The keys of everything that a change touched. The images before and after show the details. A
 /// touched item may be unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangedKeys {
     pub(crate) topics: BTreeSet<TopicId>,
+    /// For those of `topics` that were not touched as a whole.
+    partitions: BTreeMap<TopicId, BTreeSet<PartitionIndex>>,
     pub(crate) topic_configs: BTreeSet<TopicName>,
     pub(crate) brokers: BTreeSet<BrokerId>,
     pub(crate) broker_configs: BTreeSet<Option<BrokerId>>,
@@ -35,6 +38,17 @@ impl ChangedKeys {
     /// configuration changes are not included.
     pub fn topics(&self) -> impl Iterator<Item = TopicId> {
         self.topics.iter().copied()
+    }
+
+    /// The partitions of `topic` that were created or changed, ordered by index. It is free if there are none.
+    pub fn partitions_of<'a>(
+        &'a self,
+        topic: &'a TopicImage,
+    ) -> impl Iterator<Item = (PartitionIndex, &'a PartitionImage)> {
+        let some = self.partitions.get(&topic.id);
+        let all = (some.is_none() && self.topics.contains(&topic.id)).then(|| topic.partitions());
+        let some = some.into_iter().flatten().filter_map(|index| Some((*index, topic.partition(*index)?)));
+        all.into_iter().flatten().chain(some)
     }
 
     /// Topics with configuration overrides that were set or removed, including deleted topics.
@@ -102,6 +116,20 @@ impl ChangedKeys {
         *self == Self::default()
     }
 
+    /// Notes a change of a topic and of all its partitions.
+    pub(crate) fn touch_topic(&mut self, id: TopicId) {
+        self.topics.insert(id);
+        self.partitions.remove(&id);
+    }
+
+    pub(crate) fn touch_partition(&mut self, id: TopicId, index: PartitionIndex) {
+        if self.topics.insert(id) {
+            self.partitions.insert(id, [index].into());
+        } else if let Some(partitions) = self.partitions.get_mut(&id) {
+            partitions.insert(index);
+        }
+    }
+
     /// The keys of everything in an image.
     fn of_all(image: &Image) -> Self {
         let mut touched = Self {
@@ -130,6 +158,7 @@ impl ChangedKeys {
     fn union(&mut self, other: Self) {
         let Self {
             topics,
+            mut partitions,
             topic_configs,
             brokers,
             broker_configs,
@@ -143,7 +172,12 @@ impl ChangedKeys {
             dohle_state,
             mirrors,
         } = other;
-        self.topics.extend(topics);
+        for id in topics {
+            match partitions.remove(&id) {
+                Some(indexes) => indexes.into_iter().for_each(|index| self.touch_partition(id, index)),
+                None => self.touch_topic(id),
+            }
+        }
         self.topic_configs.extend(topic_configs);
         self.brokers.extend(brokers);
         self.broker_configs.extend(broker_configs);

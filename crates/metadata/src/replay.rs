@@ -260,7 +260,7 @@ impl Replay {
         }
         self.to.topic_names.insert_mut(id, name.clone());
         self.to.topics.insert_mut(name, Arc::new(topic));
-        self.touched.topics.insert(id);
+        self.touched.touch_topic(id);
         Ok(())
     }
 
@@ -286,7 +286,7 @@ impl Replay {
         if self.to.configs.remove_mut(&ConfigResource::Topic(name.clone())) {
             self.touched.topic_configs.insert(name);
         }
-        self.touched.topics.insert(id);
+        self.touched.touch_topic(id);
         Ok(())
     }
 
@@ -300,7 +300,7 @@ impl Replay {
             counts.remove(replaced);
         }
         topic.partitions.insert_mut(index, partition);
-        self.touched.topics.insert(id);
+        self.touched.touch_partition(id, index);
     }
 
     /// Finds a partition of a topic that must exist.
@@ -315,7 +315,7 @@ impl Replay {
     ) -> Result<&mut RedBlackTreeMapSync<PartitionIndex, PartitionImage>, ReplayError> {
         let name = self.to.topic_names.get(&id).ok_or(ReplayError::UnknownTopic(id))?;
         let topic = self.to.topics.get_mut(name).expect("every topic id maps to an existing topic");
-        self.touched.topics.insert(id);
+        self.touched.touch_topic(id);
         Ok(&mut Arc::make_mut(topic).partitions)
     }
 

@@ -52,6 +52,8 @@ struct State {
     newest: Arc<Image>,
     /// Exactly one task works on each of them. It ends once nothing is left to do.
     changing: BTreeMap<TopicPartition, Change>,
+    /// The topics with a log that could not be opened. The next change of any of their partitions tries again.
+    unopened: BTreeSet<TopicId>,
     phase: Phase,
     /// Why partitions could not be opened during the start.
     failures: Vec<StartError>,
@@ -176,8 +178,11 @@ impl ReplicaManager {
                     gone.push(Arc::clone(partition));
                 }
             }
+            let tries_again = self.hosting().state.lock().unopened.remove(&id);
             let Some(topic) = topic else { continue };
-            for (index, partition) in topic.partitions() {
+            let partitions: Vec<_> =
+                if tries_again { topic.partitions().collect() } else { delta.touched.partitions_of(topic).collect() };
+            for (index, partition) in partitions {
                 done += 1;
                 if done % PARTITIONS_AT_ONCE == 0 {
                     tokio::task::yield_now().await;

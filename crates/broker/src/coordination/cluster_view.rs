@@ -86,7 +86,13 @@ impl ClusterView for PublishedCluster {
 /// The part of a change that matters to consumer, share and streams groups, if any. The frequent ones, of leaders and
 /// in-sync replicas, do not.
 pub(crate) fn change_for_groups(Delta { from, to, touched, .. }: &Delta) -> Option<MetadataChange> {
-    let ids = touched.topics().filter(|id| !replicas(from, *id).eq(replicas(to, *id)));
+    let has_other_replicas = |id: &TopicId| match (from.topic_by_id(*id), to.topic_by_id(*id)) {
+        (Some(before), Some(after)) if before.partition_count() == after.partition_count() => touched
+            .partitions_of(after)
+            .any(|(index, partition)| before.partition(index).is_none_or(|it| it.replicas != partition.replicas)),
+        _ => !replicas(from, *id).eq(replicas(to, *id)),
+    };
+    let ids = touched.topics().filter(has_other_replicas);
     let topics = ids.filter_map(|id| to.topic_by_id(id).or_else(|| from.topic_by_id(id)));
     let change = MetadataChange {
         topics: topics.map(|topic| topic.name.clone()).collect(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dohle_metadata::{Delta, Image};
 use dohle_mirroring::MirrorManager;
-use dohle_model::BrokerId;
+use dohle_model::{BrokerId, TopicId};
 use dohle_quorum::DeltaSubscription;
 use dohle_replication::{CompactionSettings, ReplicaManager};
 use dohle_tiering::RemoteLogManager;
@@ -90,7 +90,11 @@ impl MetadataPublisher {
             self.lifecycle.directories_cordoned(self.replicas.cordoned_directories());
         }
         self.replica_directories.check(delta.touched.topics());
-        self.log_reports.check(delta.touched.topics());
+        let lacks_leader = |id: &TopicId| {
+            let topic = delta.to.topic_by_id(*id);
+            topic.is_some_and(|topic| delta.touched.partitions_of(topic).any(|(_, it)| it.leader.is_none()))
+        };
+        self.log_reports.check(delta.touched.topics().filter(lacks_leader));
         // A broker without a bucket withdraws the replicas of a tiered topic.
         let configured = || delta.touched.topic_configs().filter_map(|name| Some(delta.to.topic(&name)?.id));
         self.replica_directories.check(configured());

@@ -38,6 +38,13 @@ fn differences(from: &Image, to: &Image) -> (BTreeSet<TopicId>, BTreeSet<TopicNa
 fn check_touched(delta: &Delta) {
     let (topics, topic_configs, brokers) = differences(&delta.from, &delta.to);
     assert!(topics.is_subset(&delta.touched.topics().collect()));
+    for topic in delta.to.topics() {
+        let touched: BTreeSet<_> = delta.touched.partitions_of(topic).map(|(index, _)| index).collect();
+        let before = |index| delta.from.topic_by_id(topic.id)?.partition(index);
+        assert!(
+            topic.partitions().all(|(index, partition)| touched.contains(&index) || before(index) == Some(partition))
+        );
+    }
     assert!(topic_configs.is_subset(&delta.touched.topic_configs().collect()));
     assert!(brokers.is_subset(&delta.touched.brokers().collect()));
     let broker_configs = |image: &Image| -> Vec<_> {

@@ -150,3 +150,21 @@ fn snapshot_preserves_the_next_broker_epoch() {
     let again = Image::from_records(0, &image.to_records()).unwrap();
     assert_eq!((again.next_broker_epoch(), again.brokers().count()), (6, 1));
 }
+
+#[test]
+fn change_of_a_partition_touches_no_other_of_its_topic() {
+    let mut records = vec![MetadataRecord::from(TopicRecord { name: "large".to_owned(), topic_id: TOPIC })];
+    let partition =
+        PartitionRecord { topic_id: TOPIC, replicas: vec![1], isr: vec![1], leader: 1, ..Default::default() };
+    records.extend((0..9).map(|partition_id| PartitionRecord { partition_id, ..partition.clone() }.into()));
+    let change = |from: &Arc<Image>, partition_id| {
+        let mut replay = Replay::new(Arc::clone(from), from.metadata_offset() + 1);
+        replay.apply(&PartitionChangeRecord { topic_id: TOPIC, partition_id, ..Default::default() }.into()).unwrap();
+        replay.finish()
+    };
+    let first = change(&Arc::new(Image::from_records(0, &records).unwrap()), 7);
+    let second = change(&first.to, 2);
+    let both = first.then(second);
+    let touched = both.touched.partitions_of(both.to.topic("large").unwrap()).map(|(index, _)| index.0);
+    assert_eq!(touched.collect::<Vec<_>>(), [2, 7]);
+}

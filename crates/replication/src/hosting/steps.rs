@@ -221,7 +221,7 @@ impl ReplicaManager {
         let mut pause = SHORTAGE_PAUSE;
         {
             let mut state = self.hosting().state.lock();
-            let State { newest, changing, phase, failures } = &mut *state;
+            let State { newest, changing, unopened, phase, failures } = &mut *state;
             let mut added = Vec::new();
             for (placement, partition) in opened {
                 let topic_partition = placement.topic_partition.clone();
@@ -252,6 +252,7 @@ impl ReplicaManager {
                         if *phase == Phase::Starting {
                             failures.push(error);
                         }
+                        unopened.insert(placement.topic.id);
                         reached.push((topic_partition, Some(placement)));
                     }
                 }

@@ -200,6 +200,17 @@ async fn topic_created_again_while_a_disk_hangs_starts_empty() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_that_could_not_be_opened_is_tried_again_when_another_partition_of_its_topic_changes() {
+    let World { pools, mut metadata, manager, .. } = world().await;
+    manager.directories()[1].fail(&std::io::Error::other("broken"));
+    manager.apply(&metadata.change(&topic_in(directory(1), "orders", 1, 2)), || ()).await;
+    assert!(manager.topic("orders").is_none() && !manager.is_opening("orders", PartitionIndex(1)));
+    pools.hang_altogether(0);
+    manager.apply(&metadata.change(&[leader_change(1, 1)]), || ()).await;
+    assert!(manager.is_opening("orders", PartitionIndex(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_partitions_go_to_disks_that_answer() {
     let World { disk, pools, mut metadata, manager } = world().await;
     pools.hang_altogether(0);
