@@ -92,10 +92,14 @@ impl Image {
         self.topics.values()
     }
 
+    /// The topics from a name on, which need not exist, ordered by name.
+    pub fn topics_from<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.topics.range::<str, _>((Bound::Included(name), Bound::Unbounded)).map(|(_, topic)| topic)
+    }
+
     /// The topics whose names begin with a prefix, ordered by name.
     pub fn topics_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
-        let from_prefix = self.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        from_prefix.map(|(_, topic)| topic).take_while(move |topic| topic.name.starts_with(prefix))
+        self.topics_from(prefix).take_while(move |topic| topic.name.starts_with(prefix))
     }
 
     /// The number of topics.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
 use dohle_group_coordinator::TopicFilter;
-use dohle_metadata::Image;
+use dohle_metadata::{Image, TopicImage};
 use dohle_model::{TopicId, Uuid};
 use dohle_network::{Connection, Occurrences, RecentEvents, shortened};
 use dohle_protocol::{ApiKey, ErrorCode};
@@ -145,10 +145,13 @@ impl Access {
         self.creates_topics
     }
 
-    /// The names of the topics for which the client is allowed an operation.
-    pub(crate) fn permitted_topics(&self, operation: Operation) -> impl Iterator<Item = &str> {
-        let names = self.image.topics().map(|topic| topic.name.as_str());
-        names.filter(move |name| self.permits(operation, ResourceType::Topic, name))
+    /// The topics from a name on for which the client is allowed an operation, ordered by name.
+    pub(crate) fn permitted_topics<'a>(
+        &'a self,
+        operation: Operation,
+        first: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.image.topics_from(first).filter(move |topic| self.permits(operation, ResourceType::Topic, &topic.name))
     }
 
     fn authorize<'a>(&'a self, operation: Operation, resource: ResourceType, name: &'a str) -> AuthorizationResult<'a> {

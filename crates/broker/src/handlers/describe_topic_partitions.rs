@@ -1,8 +1,9 @@
 //! DescribeTopicPartitions (API key 75): describes topics with pagination (KIP-966).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use dohle_metadata::PartitionImage;
+use dohle_metadata::{PartitionImage, TopicImage};
 use dohle_model::{BrokerId, PartitionIndex, TopicName, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_topic_partitions_request::TopicRequest;
@@ -38,16 +39,15 @@ pub(crate) async fn handle(
     if request.cursor.as_ref().is_some_and(|at| at.partition_index < 0 || !(all || is_named(&at.topic_name))) {
         return Answer::Now(refuse(request.topics, ErrorCode::InvalidRequest));
     }
-    let mut names: BTreeSet<String> = if all {
-        context.image.topics().map(|topic| topic.name.as_str().to_owned()).collect()
-    } else {
-        request.topics.into_iter().map(|topic| topic.name).collect()
-    };
     let (first_topic, first_index) =
         request.cursor.map_or_else(Default::default, |cursor| (cursor.topic_name, cursor.partition_index));
-    let names = names.split_off(&first_topic);
     let limit =
         request.response_partition_limit.min(context.broker.static_config.max_request_partition_size_limit).max(1);
+    let names = if all {
+        names_for_page(context.image.topics_from(&first_topic), limit)
+    } else {
+        BTreeSet::from_iter(request.topics.into_iter().map(|topic| topic.name)).split_off(&first_topic)
+    };
     let mut left = usize::try_from(limit).unwrap_or(1);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names {
@@ -85,6 +85,21 @@ pub(crate) async fn handle(
         }
     }
     Answer::Now(response)
+}
+
+/// The first of `topics`: enough for a page of `limit` partitions and its cursor, wherever in the first one it begins.
+fn names_for_page<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>, limit: i32) -> BTreeSet<String> {
+    let (mut names, mut left) = (BTreeSet::new(), usize::try_from(limit).unwrap_or(0).max(1));
+    for topic in topics {
+        names.insert(topic.name.as_str().to_owned());
+        if left == 0 {
+            break;
+        }
+        if names.len() > 1 {
+            left = left.saturating_sub(topic.partition_count());
+        }
+    }
+    names
 }
 
 fn describe(
@@ -142,11 +157,14 @@ fn authorize_topics(
 ) -> Authorization<DescribeTopicPartitionsResponse> {
     let mut denied = Vec::new();
     if request.topics.is_empty() {
-        let names: BTreeSet<String> = access.permitted_topics(Operation::Describe).map(str::to_owned).collect();
+        let first = request.cursor.as_ref().map_or("", |cursor| &cursor.topic_name);
+        let names =
+            names_for_page(access.permitted_topics(Operation::Describe, first), request.response_partition_limit);
         // The topic of the cursor may be gone, or hidden by now.
         if let Some(cursor) = request.cursor.as_mut().filter(|cursor| !names.contains(&cursor.topic_name)) {
-            let next = names.range(cursor.topic_name.clone()..).next();
-            let Some(next) = next else { return Authorization::Denied(DescribeTopicPartitionsResponse::default()) };
+            let Some(next) = names.first() else {
+                return Authorization::Denied(DescribeTopicPartitionsResponse::default());
+            };
             *cursor = Default::default();
             cursor.topic_name.clone_from(next);
         }

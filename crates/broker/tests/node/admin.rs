@@ -15,6 +15,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::{ApiKey, ErrorCode};
 
+use crate::authorization::AUTHORIZER;
 use crate::requests::TOPIC;
 use crate::simulation::{Client, World, simulate};
 
@@ -198,6 +199,39 @@ fn partitions_are_described_in_pages() {
         assert_eq!(seen, expected.map(|(name, index)| (name.to_owned(), index)));
         node.shutdown().await;
     });
+}
+
+#[test]
+fn pages_of_all_topics_are_full_and_miss_nothing() {
+    for settings in [String::new(), format!("{AUTHORIZER}allow.everyone.if.no.acl.found=true\n")] {
+        simulate(5, |mut world: World| async move {
+            world.configure(&settings);
+            let node = world.start().await;
+            let (mut client, mut expected) = (world.connect(), Vec::new());
+            for (name, partitions) in [("a", 3), ("b", 1), ("c", 1), ("d", 4), ("e", 1), ("f", 2)] {
+                client.create_topic(name, partitions, &[]).await.unwrap();
+                expected.extend((0..partitions).map(|index| (Some(name.to_owned()), index)));
+            }
+            for limit in 1..=5 {
+                let mut request =
+                    DescribeTopicPartitionsRequest { response_partition_limit: limit, ..Default::default() };
+                for (number, wanted) in expected.chunks(usize::try_from(limit).unwrap()).enumerate() {
+                    assert_eq!(request.cursor.is_some(), number > 0);
+                    let page: DescribeTopicPartitionsResponse =
+                        client.call(ApiKey::DescribeTopicPartitions, 0, &request).await.unwrap();
+                    let topics = page.topics.iter();
+                    let seen =
+                        topics.flat_map(|it| it.partitions.iter().map(|at| (it.name.clone(), at.partition_index)));
+                    assert_eq!(seen.collect::<Vec<_>>(), wanted);
+                    request.cursor = page
+                        .next_cursor
+                        .map(|at| Cursor { topic_name: at.topic_name, partition_index: at.partition_index });
+                }
+                assert_eq!(request.cursor, None);
+            }
+            node.shutdown().await;
+        });
+    }
 }
 
 #[test]
