@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dohle_metadata::dohle_state::BalanceRun;
 use dohle_metadata::{Image, PartitionImage};
-use dohle_model::{BrokerEpoch, BrokerId};
+use dohle_model::{BrokerEpoch, BrokerId, PartitionIndex};
 
 use super::journal::Journal;
 use super::{PartitionKey, heads_for, is_open, target_of};
@@ -90,16 +90,19 @@ impl History {
             return ClusterChanges::default();
         }
         let mut changes = ClusterChanges::default();
-        let mut hosts = BTreeSet::new();
         self.foreign_moves.clear();
         self.journal.observe(image, now);
         let mut moving_since = std::mem::take(&mut self.moving_since);
         for topic in image.topics() {
-            let earlier = before.as_ref().and_then(|before| before.topic_by_id(topic.id));
+            // By name, because the next topic is then close in memory.
+            let earlier = before.as_ref().and_then(|before| before.topic(&topic.name)).filter(|it| it.id == topic.id);
+            let keys = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
+            if earlier.is_some_and(|earlier| Arc::ptr_eq(earlier, topic)) && moving_since.range(keys).next().is_none() {
+                continue;
+            }
             let earlier = earlier.filter(|earlier| !Arc::ptr_eq(earlier, topic));
             for (index, partition) in topic.partitions() {
                 let key = (topic.id, index);
-                hosts.extend(&partition.replicas);
                 if is_in_progress(partition) && !run.moves.get(&key).is_some_and(|own| heads_for(partition, &own.to)) {
                     self.foreign_moves.push(key);
                 }
@@ -125,6 +128,7 @@ impl History {
             let ids = image.brokers().map(|broker| broker.id);
             self.new_brokers.extend(ids.filter(|id| before.broker(*id).is_none() && !self.hosts.contains(id)));
         }
+        let hosts = image.partition_counts().replicas.keys().copied().collect();
         changes.of_brokers = self.observe_brokers(image, hosts, now);
         changes
     }
@@ -146,5 +150,36 @@ impl History {
         let active = image.brokers().filter(|broker| broker.is_active());
         let active = active.map(|broker| (broker.id, (broker.epoch, !broker.is_cordoned()))).collect();
         std::mem::replace(&mut self.active, active) != self.active
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_model::{TopicId, Uuid};
+    use dohle_protocol::records::metadata::{PartitionRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn move_stays_known_while_its_topic_does_not_change() {
+        let topic_id = Uuid([1; 16]);
+        let moving = PartitionRecord {
+            topic_id,
+            partition_id: 0,
+            replicas: vec![1, 2],
+            isr: vec![1],
+            leader: 1,
+            adding_replicas: vec![2],
+            ..Default::default()
+        };
+        let records = [TopicRecord { name: "t".to_owned(), topic_id }.into(), moving.into()];
+        let (image, mut history) = (Image::from_records(0, &records).unwrap(), History::default());
+        for second in 0..3_u8 {
+            let (image, now) = (Arc::new(image.at(second.into())), Duration::from_secs(second.into()));
+            history.observe(&image, &BalanceRun::default(), &|_, _| Mover::User, now);
+            let key = (TopicId(topic_id), PartitionIndex(0));
+            assert_eq!(history.foreign_moves, [key]);
+            assert!(history.has_moved_for(key, now, now));
+        }
     }
 }
