@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use dohle_model::Uuid;
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use dohle_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -13,12 +12,16 @@ use dohle_protocol::messages::describe_topic_partitions_request::{Cursor, TopicR
 use dohle_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataResponse,
 };
+use dohle_protocol::{DecodeError, ErrorCode};
 
 use super::{Admin, Execution, PartitionReassignment, Results, only};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 use crate::fetcher::PartitionName;
 use crate::scatter::results_for;
+
+/// The partitions to ask for at a time if all are wanted. Brokers reduce that to `max.request.partition.size.limit`.
+const PAGE_SIZE: i32 = 10_000;
 
 /// The brokers of each partition. The first one is its preferred leader.
 pub type Replicas = BTreeMap<PartitionName, Vec<i32>>;
@@ -70,7 +73,7 @@ pub struct PartitionInfo {
     /// The in-sync replicas.
     pub isr: Vec<i32>,
     /// The eligible leader replicas and the last known ones (KIP-966). Only [`Admin::describe_topic_partitions`]
-    /// reports them.
+    /// is sure to report them.
     pub eligible: Option<(Vec<i32>, Vec<i32>)>,
 }
 
@@ -90,8 +93,15 @@ impl PartitionInfo {
 impl Admin {
     /// All topics that the client may describe.
     pub async fn list_topics(&self) -> Result<BTreeMap<String, TopicDescription>, ClientError> {
-        let metadata = self.cluster.operation("listTopics").metadata(None).await?;
-        Ok(descriptions(metadata).map(|(name, _, topic)| (name, topic)).collect())
+        match self.cluster.operation("listTopics").metadata(None).await {
+            Ok(metadata) => Ok(descriptions(metadata).map(|(name, _, topic)| (name, topic)).collect()),
+            // With three replicas, from about 140,000 partitions on.
+            Err(ClientError::Malformed(DecodeError::Elements)) => {
+                let topics = self.read_pages(&[], PAGE_SIZE).await?;
+                topics.into_iter().map(|(name, topic)| Ok((name, topic?))).collect()
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// The number of a topic's partitions that have no leader. For an internal topic, that many coordinators are
@@ -118,6 +128,9 @@ impl Admin {
         names: &[String],
         page_size: i32,
     ) -> Results<String, TopicDescription> {
+        if names.is_empty() {
+            return Results::new();
+        }
         match self.read_pages(names, page_size).await {
             // Before Kafka 3.8.
             Err(ClientError::Unsupported(_)) => self.describe_topics(names).await,
@@ -125,6 +138,7 @@ impl Admin {
         }
     }
 
+    /// Without any names, it describes all topics.
     async fn read_pages(
         &self,
         names: &[String],
@@ -137,8 +151,7 @@ impl Admin {
             response_partition_limit: page_size,
             cursor: None,
         };
-        // An empty list would stand for all topics.
-        while !request.topics.is_empty() {
+        while names.is_empty() || !request.topics.is_empty() {
             let page = cluster.call(Route::Any, &request).await?;
             for topic in page.topics {
                 let empty = TopicDescription { id: topic.topic_id, is_internal: topic.is_internal, partitions: vec![] };
@@ -266,5 +279,51 @@ fn creatable(topic: NewTopic) -> CreatableTopic {
             .map(|(partition_index, broker_ids)| CreatableReplicaAssignment { partition_index, broker_ids })
             .collect(),
         configs: configs.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::ApiKey;
+    use dohle_protocol::messages::describe_topic_partitions_response::{
+        self as page, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+    };
+    use dohle_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+    use dohle_protocol::messages::{DescribeTopicPartitionsResponse, MetadataRequest};
+    use dohle_protocol::wire::ARRAY_ELEMENTS_MAX;
+
+    use super::*;
+    use crate::Cluster;
+    use crate::scripted_broker::ScriptedBroker;
+
+    #[tokio::test]
+    async fn topics_that_are_too_many_for_one_response_are_listed_in_pages() {
+        let mut broker = ScriptedBroker::start().await;
+        let admin = Admin::new(Cluster::new(&broker.properties(""), "test", |_| {}).unwrap());
+        let answering = async {
+            let all = loop {
+                match broker.next(ApiKey::Metadata).await {
+                    exchange if exchange.request::<MetadataRequest>().topics.is_none() => break exchange,
+                    other => broker.answer(other),
+                }
+            };
+            let huge = MetadataResponsePartition { replica_nodes: vec![1; ARRAY_ELEMENTS_MAX], ..Default::default() };
+            let topics = vec![MetadataResponseTopic { partitions: vec![huge], ..Default::default() }];
+            all.answer(&MetadataResponse { topics, ..Default::default() });
+            for partition_index in 0..2 {
+                let exchange = broker.next(ApiKey::DescribeTopicPartitions).await;
+                let request: DescribeTopicPartitionsRequest = exchange.request();
+                assert_eq!((request.topics.len(), request.cursor.is_some()), (0, partition_index > 0));
+                let partitions =
+                    vec![DescribeTopicPartitionsResponsePartition { partition_index, ..Default::default() }];
+                let name = Some("orders".to_owned());
+                let topics = vec![DescribeTopicPartitionsResponseTopic { name, partitions, ..Default::default() }];
+                let next = page::Cursor { topic_name: "orders".to_owned(), partition_index: 1 };
+                let next_cursor = (partition_index == 0).then_some(next);
+                exchange.answer(&DescribeTopicPartitionsResponse { topics, next_cursor, ..Default::default() });
+            }
+        };
+        let (listed, ()) = tokio::join!(admin.list_topics(), answering);
+        assert_eq!(listed.unwrap()["orders"].partitions.len(), 2);
     }
 }
