@@ -73,9 +73,10 @@ impl RecentEntries {
 
     /// The entries after `offset`, unless some of them are no longer kept.
     fn after(&self, offset: i64) -> Option<Vec<MetadataEntry>> {
-        let (first, _) = self.entries.front()?;
-        let known = usize::try_from(offset.checked_sub(first.offset - 1)?).ok()?;
-        Some(self.entries.iter().skip(known).map(|(entry, _)| entry.clone()).collect())
+        // Offsets have no gaps, so the first kept entry shows whether all missing ones are kept.
+        self.entries.front().filter(|(first, _)| first.offset <= offset + 1)?;
+        let known = self.entries.partition_point(|(entry, _)| entry.offset <= offset);
+        Some(self.entries.range(known..).map(|(entry, _)| entry.clone()).collect())
     }
 }
 
