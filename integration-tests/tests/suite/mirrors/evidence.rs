@@ -43,3 +43,11 @@ pub(super) fn latest_prices(observer: &Observer) -> Result<Vec<Payload>> {
     let by_key: BTreeMap<_, _> = observer.payloads("prices")?.into_iter().map(|it| (it.key.clone(), it)).collect();
     Ok(by_key.into_values().filter(|record| record.value.is_some()).collect())
 }
+
+/// The values of the committed transactions in `orders`, in sorted order.
+pub(super) fn committed_values(observer: &Observer) -> Result<Vec<String>> {
+    let values = observer.records("orders")?.into_iter().map(|record| record.value);
+    let mut values: Vec<String> = values.filter(|value| !value.starts_with("early")).collect();
+    values.sort();
+    Ok(values)
+}

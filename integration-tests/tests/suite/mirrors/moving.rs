@@ -10,7 +10,7 @@ use dohle_integration_tests::nodes::combined;
 use dohle_integration_tests::observer::Observer;
 
 use super::destination::Destination;
-use super::evidence::{compare_files, latest_prices};
+use super::evidence::{committed_values, compare_files, latest_prices};
 use super::load::Load;
 use super::source::{LOGIN, PASSWORD, Source};
 use super::{eventually, readers};
@@ -202,8 +202,12 @@ impl Move<'_> {
         ensure!(!early.status.success() && state == "mirroring", "a stop under load has led to {state}: {early:?}");
         self.verify().context("before the cut-over")?;
         load.advance()?;
-        let mut committed = load.finish()?;
+        load.finish()?;
         destination.mirror("stop --quiet-time 1 --timeout 60")?;
+        // The producers cannot tell what is committed. Kafka may skip the markers of a transaction that ends while it
+        // shuts down, and that transaction then has the outcome of the next one.
+        let mut committed = committed_values(&source.observer)?;
+        ensure!(!committed.is_empty(), "the source has no committed record");
         compare_files(source, destination)?;
         same("the compacted topic", &latest_prices(&source.observer)?, &latest_prices(&destination.observer)?)?;
 
@@ -214,10 +218,7 @@ impl Move<'_> {
         committed.sort();
         // The last markers may still be on their way.
         eventually("the committed records of both clusters", (), || {
-            let values = destination.observer.records("orders")?.into_iter().map(|record| record.value);
-            let mut values: Vec<String> = values.filter(|value| !value.starts_with("early")).collect();
-            values.sort();
-            same("their values", &committed, &values)
+            same("their values", &committed, &committed_values(&destination.observer)?)
         })?;
 
         // With its default settings, the consumer also gets aborted records.
