@@ -13,7 +13,7 @@ use crate::requirement::Missing;
 use crate::tool_session::ToolSession;
 use crate::waiting::PATIENCE;
 
-const NAMES_AND_CLASSES: [(&str, &str); 33] = [
+const NAMES_AND_CLASSES: [(&str, &str); 32] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-broker-api-versions", "BrokerApiVersionsCommand"),
     ("kafka-client-metrics", "ClientMetricsCommand"),
@@ -43,7 +43,6 @@ const NAMES_AND_CLASSES: [(&str, &str); 33] = [
     ("kafka-streams-application-reset", "StreamsResetter"),
     ("kafka-streams-groups", "streams.StreamsGroupCommand"),
     ("kafka-topics", "TopicCommand"),
-    ("kafka-transactional-message-copier", "TransactionalMessageCopier"),
     ("kafka-transactions", "TransactionsCommand"),
     ("kafka-verifiable-consumer", "VerifiableConsumer"),
     ("kafka-verifiable-producer", "VerifiableProducer"),
@@ -79,7 +78,11 @@ pub fn mirror_maker_jars() -> Result<PathBuf> {
 /// # Errors
 /// The tool is unknown.
 pub fn main_class(name: &str) -> Result<String> {
-    let class = NAMES_AND_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, class)| *class);
+    let class = match name {
+        // Kafka has no script for it, so it is not in the table from which the manual lists the tools.
+        "kafka-transactional-message-copier" => Some("TransactionalMessageCopier"),
+        _ => NAMES_AND_CLASSES.iter().find(|(known, _)| *known == name).map(|(_, class)| *class),
+    };
     let class = class.ok_or_else(|| anyhow::anyhow!("no main class known for {name}"))?;
     let package = match name {
         "kafka-metadata-shell" => "org.apache.kafka.shell",
