@@ -21,6 +21,8 @@ use crate::{churn, logs, mirror, say, topics};
 
 /// How long the cluster and its clients may take for each step of a recovery.
 const RECOVERY_MAX: Duration = Duration::from_secs(90);
+/// One and a half times `replica.lag.time.max.ms`, after which a leader has noticed a stuck follower.
+const REPLICA_LAG_MAX: Duration = Duration::from_secs(15);
 /// The time between two looks at a condition, most of which start a program or read topics.
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 
@@ -127,6 +129,9 @@ impl Run {
             outcome.with_context(|| format!("round {}, {kind}", page.rounds.len()))?;
             page.write(&self.gauges.series)?;
         }
+        // A replica that has stopped fetching leaves the ISR only after a while, perhaps after the check of its round.
+        self.watch_for(REPLICA_LAG_MAX)?;
+        self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
         // This adds what the audit leaves out: the bytes of the batches, the changelog, and the offsets of the groups.
         self.wait_until("the verification of the mirror", |run| Ok(mirror::difference(&run.mirror, &run.cluster)))
     }
