@@ -145,9 +145,16 @@ impl BrokerConnections {
         deadline: Instant,
     ) -> Result<Q::Response, PeerError> {
         let epoch = self.routes.image.load().broker(broker).map(|registered| registered.epoch);
-        let target = Target { broker, lane, epoch };
+        let (target, began) = (Target { broker, lane, epoch }, Instant::now());
         let client = timeout_at(deadline, self.client(target)).await;
-        let client = client.map_err(|_| PeerError(format!("no connection to broker {broker} in time")))??;
+        let too_late = || PeerError(format!("no connection to broker {broker} in time"));
+        let client = client.map_err(|_| too_late())??;
+        // Connecting takes at least two round trips. With less than half as much time left, the request could time
+        // out and cost the connection, and so could each one after it.
+        if deadline.saturating_duration_since(Instant::now()) < began.elapsed() / 2 {
+            self.open.lock().offer(target, client);
+            return Err(too_late());
+        }
         // The metadata may lag behind a broker that has gone back to Apache Kafka, which would log an error and close
         // the connection.
         if Q::KEY.is_own() && self.controller.kind() == ControllerKind::Kafka && !lists(&client, Q::KEY) {
