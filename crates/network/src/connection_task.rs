@@ -645,9 +645,10 @@ impl<S: Service> ConnectionTask<S> {
             return Poll::Ready(Err(CloseReason::PeerClosed));
         }
         self.spent = 0;
-        // A connection that awaits a response is not idle. A muted one with unread requests is, as in Kafka: they hide
-        // whether the client has gone.
-        if !self.pending.is_empty() || waits_for_memory && self.held.limited.is_some() {
+        // A connection that awaits a response is not idle, unless its peer has closed it and has probably gone. A muted
+        // one with unread requests is idle, as in Kafka: they hide whether the client has gone.
+        let is_awaited = !self.pending.is_empty() && !matches!(self.ending, Some(CloseReason::PeerClosed));
+        if is_awaited || waits_for_memory && self.held.limited.is_some() {
             self.last_active = Instant::now();
         }
         let reason = match self.input.held_bytes() {

@@ -150,7 +150,8 @@ impl FrameBuffer {
     }
 
     /// Reads the bytes that have arrived, up to about one turn or the end of the first frame. Returns the number
-    /// of bytes read, 0 at the end of the stream. The first frame must be neither complete nor invalid.
+    /// of bytes read, 0 at the end of the stream, which discards an incomplete frame. The first frame must be neither
+    /// complete nor invalid.
     pub(crate) fn poll_fill(
         &mut self,
         stream: &mut dyn ByteStream,
@@ -165,6 +166,12 @@ impl FrameBuffer {
                 return if received > 0 { Poll::Ready(Ok(received)) } else { Poll::Pending };
             };
             match stream.poll_read(context, &mut self.filled, room) {
+                // The connection may last as long as its requests wait, and others need the memory meanwhile.
+                Poll::Ready(Ok(0)) if received == 0 => {
+                    self.filled.clear();
+                    self.release_unused();
+                    return Poll::Ready(Ok(0));
+                }
                 Poll::Ready(Ok(count)) => {
                     received += count;
                     if count < room || received >= TURN_BYTES {

@@ -134,6 +134,27 @@ async fn requests_of_a_peer_that_does_not_read_give_their_memory_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peers_that_close_while_a_request_waits_give_their_memory_back() {
+    for unfinished_bytes in [0, 50_000] {
+        let simulation = with_limited_memory(6, 150_000);
+        let mut closed = Vec::new();
+        for number in 0..10 {
+            let mut client = simulation.network.connect(CLIENTS).unwrap();
+            client.write_all(&request(SINGLE, &format!("later {number}"))).await.unwrap();
+            settle().await;
+            client.write_all(&large("cut")[..unfinished_bytes]).await.unwrap();
+            client.shutdown().await.unwrap();
+            settle().await;
+            closed.push(client);
+        }
+        let mut producer = simulation.network.connect(CLIENTS).unwrap();
+        let served = async { producer.write_all(&large("b")).await.map(|()| text(&mut producer)).unwrap().await };
+        assert_eq!(timeout(Duration::from_secs(3), served).await.unwrap().unwrap(), "b");
+        assert_eq!(simulation.server.counters().connections, 11);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn producer_that_pauses_gives_way_and_stays_connected() {
     let simulation = with_limited_memory(6, 150_000);
     let [mut paused, mut producer] = [(); 2].map(|()| simulation.network.connect(CLIENTS).unwrap());

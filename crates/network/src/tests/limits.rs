@@ -77,6 +77,19 @@ async fn connection_awaiting_a_response_is_not_idle() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn connection_that_its_peer_has_closed_is_idle_while_a_request_waits() {
+    let simulation = Simulation::start(5);
+    let mut client = simulation.network.connect(CLIENTS).unwrap();
+    client.write_all(&request(SINGLE, "later a")).await.unwrap();
+    client.shutdown().await.unwrap();
+    for (seconds, connections) in [(599, 1), (2, 0)] {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(simulation.server.counters().connections, connections);
+    }
+    assert_eq!(simulation.service.count("drop"), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn connection_whose_peer_does_not_read_is_idle() {
     let simulation = Simulation::start(6);
     let mut client = simulation.network.connect(CLIENTS).unwrap();
