@@ -30,6 +30,8 @@ impl Progress {
     }
 
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {
+        // If the clock was set back, records would not age until it had caught up.
+        self.samples.iter_mut().for_each(|(_, at_ms)| *at_ms = now_ms.min(*at_ms));
         self.samples.pop_back_if(|(last, _)| *last >= end);
         let uploaded_end = self.remote.as_ref().map_or(Offset(0), |remote| remote.offsets.end);
         let passed = self.samples.partition_point(|(offset, _)| *offset <= uploaded_end);
@@ -53,5 +55,18 @@ impl Progress {
         let since_ms =
             if next < log_end { self.samples.iter().rfind(|(offset, _)| *offset <= next)?.1 } else { now_ms };
         Some(Duration::from_millis(u64::try_from(now_ms - since_ms).unwrap_or(0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_go_on_aging_after_the_clock_was_set_back() {
+        let mut progress = Progress::default();
+        progress.note_log_end(Offset(0), 9_000_000);
+        progress.note_log_end(Offset(1), 1000);
+        assert_eq!(progress.samples, [(Offset(0), 1000), (Offset(1), 1000)]);
     }
 }
