@@ -41,7 +41,7 @@ impl Series {
 }
 
 /// The middle one of these values, if there are any.
-pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
+fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
 }

@@ -69,7 +69,8 @@ impl Run {
             other_build: equipment.other_build,
             may_exit: None,
             out: out.to_owned(),
-            fault: None,
+            // The store has just started, as after this fault, and may answer the first writes with an error.
+            fault: Some((Kind::Bucket, String::new())),
             logged: Vec::new(),
             audited: Marks::new(),
         })
@@ -126,12 +127,18 @@ impl Run {
             let outcome = disturbed.and_then(|()| self.recover());
             let details = self.fault.take().map(|(_, details)| details).unwrap_or_default();
             page.rounds.push(Round { kind, details, began, healed, audited: self.gauges.seconds() });
-            outcome.with_context(|| format!("round {}, {kind}", page.rounds.len()))?;
+            let seconds = self.gauges.seconds() - began;
+            let is_slow = seconds > topics::KEPT.as_secs_f64();
+            let doubt = if is_slow { ", in which records may have expired unread" } else { "" };
+            outcome.with_context(|| format!("round {}, {kind}, of {seconds:.0} s{doubt}", page.rounds.len()))?;
             page.write(&self.gauges.series)?;
         }
         // A replica that has stopped fetching leaves the ISR only after a while, perhaps after the check of its round.
         self.watch_for(REPLICA_LAG_MAX)?;
         self.wait_until("a healthy cluster", |run| Ok(run.sickness()))?;
+        if judged_from(self.gauges.seconds()).is_some() {
+            self.wait_until("retention", |run| topics::overdue(&run.cluster))?;
+        }
         // This adds what the audit leaves out: the bytes of the batches, the changelog, and the offsets of the groups.
         self.wait_until("the verification of the mirror", |run| Ok(mirror::difference(&run.mirror, &run.cluster)))
     }

@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use dohle_integration_tests::observer::Observer;
+
+use crate::audit::Behind;
+use crate::clocks::JUMP_MAX;
+use crate::cluster::Cluster;
+use crate::now_ms;
 
 /// The usual number of partitions, of which each node leads one.
 pub(crate) const PARTITIONS: i32 = 4;
@@ -28,6 +33,9 @@ const USUAL: Topic = Topic {
     is_tiered: false,
     is_mirrored: true,
 };
+
+/// Each record stays at least this long, even if the clock of its leader jumps ahead.
+pub(crate) const KEPT: Duration = USUAL.retention.saturating_sub(Duration::from_secs(JUMP_MAX));
 
 /// Kafka's `VerifiableProducer` writes it. Kafka's copier is up to two rounds behind in it.
 pub(crate) const PLAIN: Topic = Topic {
@@ -74,4 +82,27 @@ pub(crate) fn create(observer: &Observer) -> Result<()> {
     let retention = DELETE_RETENTION.as_millis().to_string();
     let settings = [("cleanup.policy", "compact"), ("segment.ms", "3000"), ("delete.retention.ms", &retention)];
     observer.create_topic(COMPACTED, PARTITIONS, &settings)
+}
+
+/// A partition that still has records which should have expired, or that should have left the disks for the bucket.
+pub(crate) fn overdue(cluster: &Cluster) -> Result<Behind> {
+    /// A segment may span `log.roll.ms`, and a jump of the clock.
+    const SEGMENT_SPAN_MAX: Duration = Duration::from_secs(20 + JUMP_MAX);
+    for topic in &TOPICS {
+        let offsets = |time: &str| -> Result<Vec<i64>> {
+            let lines = cluster.tool(&format!("kafka-get-offsets --topic {} --time {time}", topic.name))?;
+            let offset = |line: &str| line.rsplit(':').next()?.parse().ok();
+            lines.lines().map(|line| offset(line).with_context(|| format!("no offset in {line}"))).collect()
+        };
+        let expired_ms = now_ms() - i64::try_from((topic.retention + SEGMENT_SPAN_MAX).as_millis())?;
+        // The start is read last, because it may move meanwhile.
+        let (young, earliest) = (offsets(&expired_ms.to_string())?, offsets("earliest")?);
+        if young.iter().zip(&earliest).any(|(young, start)| young > start) {
+            return Ok(Some(format!("{} starts at {earliest:?}, but should at {young:?}", topic.name)));
+        }
+        if topic.is_tiered && offsets("earliest-local")?.iter().zip(&earliest).any(|(local, start)| local <= start) {
+            return Ok(Some(format!("a partition of {} has no records that are only in the bucket", topic.name)));
+        }
+    }
+    Ok(None)
 }
