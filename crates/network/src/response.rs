@@ -251,6 +251,22 @@ impl Response {
         self
     }
 
+    /// Drops `guard` once the bytes in memory before the first region are sent, or the connection has ended.
+    #[must_use]
+    pub fn holding(mut self, guard: impl Send + 'static) -> Self {
+        struct Guarded<G> {
+            bytes: Bytes,
+            _guard: G,
+        }
+        impl<G> AsRef<[u8]> for Guarded<G> {
+            fn as_ref(&self) -> &[u8] {
+                &self.bytes
+            }
+        }
+        self.first = Bytes::from_owner(Guarded { bytes: self.first, _guard: guard });
+        self
+    }
+
     /// Closes the connection once the response is sent, and adds it to the server's failed logins.
     #[must_use]
     pub fn with_failed_login(mut self, reason: String) -> Self {

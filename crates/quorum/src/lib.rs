@@ -20,6 +20,7 @@ mod controller;
 mod error;
 mod following;
 mod kraft;
+mod long_work;
 mod quorum;
 mod recovery;
 mod store;
@@ -52,6 +53,7 @@ pub use kraft::adoption::{
 pub use kraft::observer::error::{KafkaResponseError, ObserverError};
 pub use kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};
 pub use kraft::translation::{KafkaQuorum, TranslatedBatch, TranslationError, Translator};
+pub use long_work::{is_large, offload_if};
 pub use quorum::{Quorum, QuorumOptions};
 pub use recovery::{MetadataOrigin, Recovery, RecoveryError, StoppedNode, StoredMetadata};
 pub use store::file_store::FileStore;

@@ -52,6 +52,8 @@ use crate::store::{snapshot, snapshot_trigger, stalls};
 const LOG_THREADS: usize = 4;
 /// The pool for the store's reads and writes, which normally hit the page cache and must not wait behind a sync.
 pub(crate) const STORE_POOL: &str = "quorum-store";
+/// The pool in which the active controller of a large cluster decides.
+pub(crate) const DECISIONS_POOL: &str = "decisions";
 /// Threads for snapshots: one is written while another is received.
 const SNAPSHOT_THREADS: usize = 2;
 /// How many operations may wait for the controller. Further callers wait until there is room.
@@ -601,6 +603,7 @@ impl Startup {
             publications: Arc::clone(&self.publications),
             replicas,
             mailbox,
+            decisions: self.environment.offload.pool(DECISIONS_POOL, 1),
             settings: ControllerSettings {
                 config: Arc::clone(&self.config),
                 cluster_id: self.cluster_id.to_string(),

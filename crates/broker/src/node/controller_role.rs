@@ -11,16 +11,17 @@ use dohle_network::{Server, ServerMonitor};
 use dohle_protocol::messages::ElectLeadersRequest;
 use dohle_protocol::messages::elect_leaders_request::TopicPartitions;
 use dohle_quorum::{
-    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions,
-    lock_kafka_out,
+    ControllerHandle, ControllerLink, Endpoint, Endpoints, OpenStore, Quorum, QuorumError, QuorumOptions, is_large,
+    lock_kafka_out, offload_if,
 };
-use dohle_seams::OffloadExt;
+use dohle_seams::{Offload, OffloadExt};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::authentication::{Authenticators, ScramUsers};
 use crate::dispatch::controller_apis::ControllerApis;
 use crate::dispatch::dispatcher::Dispatcher;
+use crate::handlers::controller::snapshot_budget::SnapshotBudget;
 use crate::metadata::newest::{MetadataFetcher, NewestMetadata};
 use crate::metadata::outage::OutageWatch;
 use crate::node::auto_balance::balance;
@@ -40,6 +41,10 @@ use crate::state::ControllerState;
 /// The shortest interval between two attempts to elect leaders that may lack records, because each examines all
 /// partitions.
 const UNCLEAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// As in Kafka, so many preferred leaders are elected at once, and further ones after a short pause.
+const ELECTIONS_MAX: usize = 1000;
+const NEXT_ELECTIONS_PAUSE: Duration = Duration::from_millis(10);
 
 /// What a controller needs beside the [`NodeContext`].
 pub(crate) struct ControllerOptions {
@@ -152,7 +157,8 @@ impl ControllerRole {
         let incarnation_id = registration.incarnation_id;
         tasks.spawn_on(register(quorum.controller(), quorum.subscribe(), registration), runtime);
         if restores_leaders {
-            tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval), runtime);
+            let offload = Arc::clone(&environment.offload);
+            tasks.spawn_on(restore_preferred_leaders(quorum.controller(), balance_interval, offload), runtime);
         }
         tasks.spawn_on(elect_unclean_leaders(quorum.controller(), unclean_interval), runtime);
         let (file, offload) = (Arc::clone(config), Arc::clone(&environment.offload));
@@ -213,6 +219,7 @@ fn serve(
         config: Arc::clone(config),
         environment: environment.clone(),
         feed: quorum.feed(),
+        snapshot_budget: SnapshotBudget::new(),
         replica: quorum.service(),
         lost_brokers,
         controller,
@@ -240,13 +247,16 @@ fn voter_host(config: &ServerConfig) -> String {
 
 /// Returns leadership to the preferred replicas from time to time: after a broker has been away, the others lead its
 /// partitions.
-async fn restore_preferred_leaders(controller: ControllerHandle, interval: Duration) {
+async fn restore_preferred_leaders(controller: ControllerHandle, interval: Duration, offload: Arc<dyn Offload>) {
+    let mut pause = interval;
     loop {
-        sleep(interval).await;
-        if !controller.is_active() {
+        sleep(std::mem::replace(&mut pause, interval)).await;
+        let image = controller.image();
+        let imbalanced = image.partition_counts().imbalanced;
+        if !controller.is_active() || imbalanced == 0 {
             continue;
         }
-        let topic_partitions = partitions_led_by_others(&controller.image());
+        let topic_partitions = offload_if(is_large(&image), &*offload, move || partitions_led_by_others(&image)).await;
         if topic_partitions.is_empty() {
             continue;
         }
@@ -255,6 +265,9 @@ async fn restore_preferred_leaders(controller: ControllerHandle, interval: Durat
         match controller.ask(request).await {
             Ok(_) => tracing::info!(partitions = count, "returned leadership to the preferred replicas"),
             Err(error) => tracing::warn!(%error, "cannot return leadership to the preferred replicas"),
+        }
+        if count == ELECTIONS_MAX && controller.image().partition_counts().imbalanced < imbalanced {
+            pause = NEXT_ELECTIONS_PAUSE;
         }
     }
 }
@@ -270,10 +283,8 @@ async fn elect_unclean_leaders(controller: ControllerHandle, interval: Duration)
     }
 }
 
-/// Returns the partitions that another replica leads although the preferred one could, up to Kafka's limit per
-/// interval.
+/// Returns the partitions that another replica leads although the preferred one could, up to [`ELECTIONS_MAX`].
 fn partitions_led_by_others(image: &Image) -> Vec<TopicPartitions> {
-    const ELECTIONS_MAX: usize = 1000;
     let mut found: Vec<TopicPartitions> = Vec::new();
     let is_misplaced = |partition: &PartitionImage| {
         partition.replicas.first().is_some_and(|preferred| {

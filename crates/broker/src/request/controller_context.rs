@@ -98,10 +98,14 @@ impl ControllerContext<'_> {
         response: BoxFuture<'static, ResponseAndResponder<R>>,
     ) -> Outcome {
         let encode = self.encoder();
-        let mut response = response;
-        match futures_util::poll!(&mut response) {
-            std::task::Poll::Ready(response) => Outcome::Now(encode(response)),
-            std::task::Poll::Pending => Outcome::Later(Box::pin(async move { encode(response.await) })),
-        }
+        now_or_later(Box::pin(async move { encode(response.await) })).await
+    }
+}
+
+/// Polls `response` once, so that one that is ready needs no place among the pending requests.
+pub(crate) async fn now_or_later(mut response: BoxFuture<'static, Response>) -> Outcome {
+    match futures_util::poll!(&mut response) {
+        std::task::Poll::Ready(response) => Outcome::Now(response),
+        std::task::Poll::Pending => Outcome::Later(response),
     }
 }

@@ -13,6 +13,7 @@ use dohle_seams::Environment;
 use crate::accounting::errors::RequestErrors;
 use crate::accounting::metering::ClientQuotaManager;
 use crate::authorization::access::{Access, AuditedAuthorizer};
+use crate::handlers::controller::snapshot_budget::SnapshotBudget;
 use crate::metadata::newest::NewestMetadata;
 use crate::metadata::outage::OutageWatch;
 use crate::outbound::lost_brokers::LostBrokers;
@@ -30,6 +31,7 @@ pub(crate) struct ControllerState {
     /// The source of the ACLs.
     pub(crate) newest: NewestMetadata,
     pub(crate) feed: MetadataFeed,
+    pub(crate) snapshot_budget: SnapshotBudget,
     pub(crate) replica: ReplicaService,
     pub(crate) lost_brokers: Arc<LostBrokers>,
     /// The use of quotas on this node.

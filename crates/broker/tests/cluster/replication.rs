@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dohle_network::simulated::SimulatedNetwork;
-use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::MetadataResponse;
+use dohle_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use dohle_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, MetadataResponse};
+use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -218,6 +219,36 @@ fn writes_fail_below_min_insync_replicas() {
         }
     });
     assert_eq!(refused, Err(ErrorCode::NotEnoughReplicas.code()));
+}
+
+#[test]
+fn more_than_a_thousand_leaderships_return_in_one_check() {
+    const COUNT: i32 = 1010;
+    const INTERVAL: Duration = Duration::from_secs(20);
+    let mut cluster = Cluster::with_settings(5, 3, "leader.imbalance.check.interval.seconds=20\n");
+    cluster.start(&[1, 2, 3]);
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let assignment = |partition_index| CreatableReplicaAssignment { partition_index, broker_ids: vec![2, 3] };
+        let assignments = (0..COUNT).map(assignment).collect();
+        let name = TOPIC.to_owned();
+        let topic =
+            CreatableTopic { name, num_partitions: -1, replication_factor: -1, assignments, configs: Vec::new() };
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let mut client = connect(&network, 2).await.unwrap();
+        let response: CreateTopicsResponse = client.call(ApiKey::CreateTopics, 7, &request).await.unwrap();
+        assert_eq!(response.topics[0].error_code, 0);
+    });
+    cluster.stop(2);
+    let led = |cluster: &mut Cluster| {
+        let network = Arc::clone(&cluster.network);
+        let leaders = cluster.run(async move { ask_for_leaders(&network, &[1]).await });
+        leaders.values().filter(|(leader, _)| *leader == 2).count()
+    };
+    assert_eq!(led(&mut cluster), 0);
+    cluster.start(&[2]);
+    cluster.run_for(INTERVAL);
+    assert_eq!(led(&mut cluster), usize::try_from(COUNT).unwrap());
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::consensus::types::{
     LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, Types, has_recorded_directories,
 };
 use crate::following::subscription::{MetadataProvenance, Publications};
+use crate::long_work::{MANY, offload_if};
 use crate::store::snapshot::{SnapshotContents, SnapshotFile};
 use crate::store::snapshot_store::SnapshotStore;
 
@@ -32,6 +33,8 @@ pub(crate) struct StateMachine {
     last_applied: Option<LogId>,
     contents: SnapshotContents,
     snapshots: SnapshotStore,
+    /// Where large entries are replayed.
+    replays: Arc<dyn Offload>,
     /// Bytes of entries applied since the last snapshot was started.
     unsnapshotted_bytes: watch::Sender<u64>,
 }
@@ -47,13 +50,14 @@ impl StateMachine {
         publications: Arc<Publications>,
         unsnapshotted_bytes: watch::Sender<u64>,
     ) -> io::Result<Self> {
+        let replays = offload.pool("metadata-replay", 1);
         let snapshots = SnapshotStore::open(disk, offload, folder, needs_snapshot)?;
         let contents = SnapshotContents {
             image: publications.image(),
             membership: StoredMembership::default(),
             last_decided_at_ms: 0,
         };
-        Ok(Self { publications, last_applied: None, contents, snapshots, unsnapshotted_bytes })
+        Ok(Self { publications, last_applied: None, contents, snapshots, replays, unsnapshotted_bytes })
     }
 
     /// The snapshots of this replica.
@@ -61,8 +65,12 @@ impl StateMachine {
         self.snapshots.clone()
     }
 
-    fn apply_payload(&mut self, log_id: LogId, payload: Payload) -> io::Result<ApplyResult> {
-        let (applied, delta, records) = self.contents.apply(log_id, payload)?;
+    async fn apply_payload(&mut self, log_id: LogId, payload: Payload) -> io::Result<ApplyResult> {
+        let is_long = matches!(&payload, Payload::Normal(batch) if batch.records.len() >= MANY);
+        let mut contents = self.contents.clone();
+        let replay = move || contents.apply(log_id, payload).map(|result| (contents, result));
+        let (contents, (applied, delta, records)) = offload_if(is_long, &*self.replays, replay).await?;
+        self.contents = contents;
         self.last_applied = Some(log_id);
         self.publications.publish(delta, self.contents.point(&log_id), Some(records));
         Ok(applied)
@@ -131,7 +139,7 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let size_bytes = codec::entry_size_bytes(&entry) as u64;
-            let applied = self.apply_payload(entry.log_id, entry.payload)?;
+            let applied = self.apply_payload(entry.log_id, entry.payload).await?;
             self.unsnapshotted_bytes.send_modify(|bytes| *bytes += size_bytes);
             if let Some(responder) = responder {
                 responder.send(applied);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dohle_controller::{Controller, ControllerSettings};
 use dohle_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use dohle_protocol::records::metadata::MetadataRecord;
+use dohle_seams::Offload;
 use futures_util::future::join_all;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -25,6 +26,7 @@ use crate::consensus::types::{Raft, Types};
 use crate::consensus::voter_changes::VoterChanges;
 use crate::controller::operation::{Operation, OperationError, ResponseCallback};
 use crate::following::subscription::Publications;
+use crate::long_work::{is_large, offload_if};
 
 /// A batch is closed once it has this many records, as in Kafka.
 const BATCH_RECORDS_MAX: usize = 10_000;
@@ -49,6 +51,8 @@ pub(crate) struct ControllerActor {
     pub(crate) replicas: Arc<dyn ReplicaLink>,
     pub(crate) mailbox: mpsc::Receiver<Operation>,
     pub(crate) settings: ControllerSettings,
+    /// Where a large cluster's decisions are made.
+    pub(crate) decisions: Arc<dyn Offload>,
     pub(crate) changes: VoterChanges,
     /// The term in which this node is the active controller, or `None` if it is not.
     pub(crate) active_in: watch::Sender<Option<u64>>,
@@ -153,8 +157,13 @@ impl ControllerActor {
         if self.publications.image().feature_level(METADATA_VERSION).is_none() {
             self.agree_on_initial_levels().await;
         }
-        let mut controller = Controller::new(self.settings.clone(), self.publications.image(), self.epoch.elapsed());
-        controller.activate();
+        let (settings, image, now) = (self.settings.clone(), self.publications.image(), self.epoch.elapsed());
+        let mut controller = offload_if(is_large(&image), &*self.decisions, move || {
+            let mut controller = Controller::new(settings, image, now);
+            controller.activate();
+            controller
+        })
+        .await;
         if !self.has_way_back {
             controller.identify_founding();
         }
@@ -164,44 +173,37 @@ impl ControllerActor {
         }
         tracing::info!(term, "this node is the active controller");
         self.active_in.send_replace(Some(term));
-        while self.lead_one_batch(&mut controller, term).await {}
+        while let Some(next) = self.lead_one_batch(controller, term).await {
+            controller = next;
+        }
         tracing::info!(term, "this node is no longer the active controller");
     }
 
-    /// Waits for something to decide, and completes it. Returns false once leadership is lost.
-    async fn lead_one_batch(&mut self, controller: &mut Controller, term: u64) -> bool {
-        let first = match self.next_event(controller, term).await {
+    /// Waits for something to decide, and completes it. Returns `None` once leadership is lost.
+    async fn lead_one_batch(&mut self, mut controller: Controller, term: u64) -> Option<Controller> {
+        let first = match self.next_event(&mut controller, term).await {
             Event::Operation(operation) => Some(operation),
             Event::SessionsDue => None,
-            Event::Over => return false,
+            Event::Over => return None,
         };
         let now = self.epoch.elapsed();
         controller.begin_batch(self.publications.image());
         controller.follow_voters(self.metrics.voter_ids());
         controller.follow_voter_contacts(self.metrics.voter_contacts());
         controller.follow_quorum_kind(self.metrics.quorum_kind());
-        let mut answers: Vec<ResponseCallback> =
-            first.map(|operation| operation.decide(controller, now)).into_iter().collect();
-        let mut drained = false;
-        // A broker epoch must not exceed the index of its entry: Apache Kafka, to which a voter may return, takes them
-        // from offsets.
-        let has_room = |controller: &Controller| {
-            let image = controller.image();
-            controller.batch_size() < BATCH_RECORDS_MAX && image.next_broker_epoch() <= image.metadata_offset()
-        };
-        while !drained && (has_room(controller) || controller.batch_size() == 0) && answers.len() < BATCH_RECORDS_MAX {
-            match self.mailbox.try_recv() {
-                Ok(operation) => answers.push(operation.decide(controller, now)),
-                Err(_) => drained = true,
-            }
-        }
-        // Only when no heartbeats are waiting: a broker that has just sent one must not be fenced.
-        while drained && controller.batch_size() < BATCH_RECORDS_MAX && controller.fence_expired_broker(now) {}
+        // The mailbox goes along, because each decision determines whether another operation fits.
+        let mut mailbox = std::mem::replace(&mut self.mailbox, mpsc::channel(1).1);
+        let answers;
+        (controller, self.mailbox, answers) = offload_if(is_large(controller.image()), &*self.decisions, move || {
+            let answers = decide_batch(&mut controller, first, &mut mailbox, now);
+            (controller, mailbox, answers)
+        })
+        .await;
         let committed = self.carry_out(term, controller.take_records()).await;
         for answer in answers {
             answer(committed);
         }
-        committed.is_ok()
+        committed.is_ok().then_some(controller)
     }
 
     async fn next_event(&mut self, controller: &mut Controller, term: u64) -> Event {
@@ -301,4 +303,31 @@ impl ControllerActor {
             }
         }
     }
+}
+
+/// Decides `first` and the waiting operations that fit into one batch, and then fences the brokers that are due.
+fn decide_batch(
+    controller: &mut Controller,
+    first: Option<Operation>,
+    mailbox: &mut mpsc::Receiver<Operation>,
+    now: Duration,
+) -> Vec<ResponseCallback> {
+    let mut answers: Vec<ResponseCallback> =
+        first.map(|operation| operation.decide(controller, now)).into_iter().collect();
+    let mut drained = false;
+    // A broker epoch must not exceed the index of its entry: Apache Kafka, to which a voter may return, takes them
+    // from offsets.
+    let has_room = |controller: &Controller| {
+        let image = controller.image();
+        controller.batch_size() < BATCH_RECORDS_MAX && image.next_broker_epoch() <= image.metadata_offset()
+    };
+    while !drained && (has_room(controller) || controller.batch_size() == 0) && answers.len() < BATCH_RECORDS_MAX {
+        match mailbox.try_recv() {
+            Ok(operation) => answers.push(operation.decide(controller, now)),
+            Err(_) => drained = true,
+        }
+    }
+    // Only when no heartbeats are waiting: a broker that has just sent one must not be fenced.
+    while drained && controller.batch_size() < BATCH_RECORDS_MAX && controller.fence_expired_broker(now) {}
+    answers
 }

@@ -4,19 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::follow_metadata_response::MetadataEntry;
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
 use dohle_seams::{Environment, Offload, OffloadExt, Randomness, RandomnessExt};
 use openraft::ReadPolicy;
-use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::consensus::codec;
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::types::{Raft, SeededRuntime};
 use crate::following::follower::METADATA_LOST;
 use crate::following::subscription::{MetadataProvenance, MissingMetadata, Publications};
+use crate::long_work::is_large;
 
 /// Serves the metadata that this replica has applied.
 #[derive(Clone, Debug)]
@@ -29,8 +33,19 @@ pub struct MetadataFeed {
     offload: Arc<dyn Offload>,
     randomness: Arc<dyn Randomness>,
     raft: Raft,
+    /// The last snapshot of a large cluster. It is locked while another one is encoded.
+    shared: Arc<Mutex<Option<EncodedSnapshot>>>,
 }
 
+/// All metadata up to an offset.
+#[derive(Clone, Debug)]
+struct EncodedSnapshot {
+    offset: i64,
+    records: Bytes,
+}
+
+/// How long a snapshot stays in memory for further brokers.
+const SHARED_MAX: Duration = Duration::from_secs(30);
 /// How long the other replicas may take to confirm that this one leads.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
 
@@ -46,7 +61,8 @@ impl MetadataFeed {
     ) -> Self {
         publications.keep_recent_entries();
         let (offload, randomness) = (Arc::clone(&environment.offload), Arc::clone(&environment.randomness));
-        Self { publications, metrics, active_in, cluster_id: cluster_id.into(), offload, randomness, raft }
+        let (cluster_id, shared) = (cluster_id.into(), Arc::default());
+        Self { publications, metrics, active_in, cluster_id, offload, randomness, raft, shared }
     }
 
     /// Returns all committed entries after the request's offset, or a snapshot if some of them are no longer kept. If
@@ -131,24 +147,53 @@ impl MetadataFeed {
 
     /// The response with everything that this replica has applied after `offset`.
     async fn after(&self, offset: i64) -> FollowMetadataResponse {
+        let (end, image) = match self.publications.behind(offset) {
+            (end, MissingMetadata::Entries(entries)) => return self.response(end, None, entries),
+            (end, MissingMetadata::Snapshot(image)) => (end, image),
+        };
+        if !is_large(&image) {
+            return self.response(end, Some(self.encode(image).await), Vec::new());
+        }
+        // Brokers that start together share one snapshot, and get the entries that have followed it.
+        let mut shared = self.shared.lock().await;
+        if let Some(snapshot) = &*shared
+            && let (end, MissingMetadata::Entries(entries)) = self.publications.behind(snapshot.offset)
+        {
+            return self.response(end, Some(snapshot.clone()), entries);
+        }
+        let (image, end) = self.publications.image_with_point();
+        let snapshot = shared.insert(self.encode(image).await).clone();
+        let (shared, offset) = (Arc::clone(&self.shared), snapshot.offset);
+        tokio::spawn(async move {
+            sleep(SHARED_MAX).await;
+            shared.lock().await.take_if(|snapshot| snapshot.offset == offset);
+        });
+        self.response(end, Some(snapshot), Vec::new())
+    }
+
+    async fn encode(&self, image: Arc<Image>) -> EncodedSnapshot {
+        let offset = image.metadata_offset();
+        EncodedSnapshot { offset, records: self.offload.run(move || codec::encode_records(image.records())).await }
+    }
+
+    fn response(
+        &self,
+        end: MetadataProvenance,
+        snapshot: Option<EncodedSnapshot>,
+        entries: Vec<MetadataEntry>,
+    ) -> FollowMetadataResponse {
         let (controller_id, controller_epoch) = self.metrics.leader();
-        let (MetadataProvenance { offset: committed_offset, epoch: entry_epoch, decided_at_ms }, behind) =
-            self.publications.behind(offset);
         let mut response = FollowMetadataResponse {
             controller_id,
             controller_epoch,
-            committed_offset,
-            entry_epoch,
-            decided_at_ms,
+            committed_offset: end.offset,
+            entry_epoch: end.epoch,
+            decided_at_ms: end.decided_at_ms,
+            entries,
             ..Default::default()
         };
-        match behind {
-            MissingMetadata::Entries(entries) => response.entries = entries,
-            MissingMetadata::Snapshot(image) => {
-                response.snapshot_offset = image.metadata_offset();
-                let encode = move || codec::encode_records(image.records());
-                response.snapshot = Some(self.offload.run(encode).await);
-            }
+        if let Some(EncodedSnapshot { offset, records }) = snapshot {
+            (response.snapshot_offset, response.snapshot) = (offset, Some(records));
         }
         response
     }

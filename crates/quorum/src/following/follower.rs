@@ -26,6 +26,7 @@ use crate::following::error::{FollowError, ResponseReplayError, StartDelay};
 use crate::following::subscription::{DeltaSubscription, MetadataProvenance, OwnFounding, Publications};
 use crate::kraft::observer::messages::Address;
 use crate::kraft::observer::{KafkaObserver, KafkaQuorumView, Observation};
+use crate::long_work::{MANY_BYTES, offload_if};
 use crate::store::metadata_copy::BrokerFiles;
 
 /// How long the controller may hold a request while it has no new entries.
@@ -340,7 +341,11 @@ impl FollowerTask {
         let before = self.publications.image();
         // The lost voters may return, and not even a power failure may let this broker obey them again. The history
         // of a rebuilt quorum begins with a snapshot.
-        let snapshot = replay_snapshot(Arc::clone(&before), &answer)?;
+        let size_bytes = answer.snapshot.iter().chain(answer.entries.iter().map(|it| &it.records)).map(|it| it.len());
+        let (is_long, offload) = (size_bytes.sum::<usize>() >= MANY_BYTES, Arc::clone(&self.environment.offload));
+        let (image, entry_epoch) = (Arc::clone(&before), answer.entry_epoch);
+        let replay = move || replay_snapshot(image, &answer).map(|snapshot| (snapshot, answer));
+        let (snapshot, answer) = offload_if(is_long, &*offload, replay).await?;
         if let Some(rebuilt) = snapshot.as_ref().and_then(|it| it.to.founding()).filter(|it| it.rebuild().is_some())
             && let Err(error) = self.store_founding(Some(rebuilt)).await
         {
@@ -349,15 +354,22 @@ impl FollowerTask {
             )));
         }
         self.kafka_quorum.send_replace(None);
-        let after = replay_entries(Arc::clone(&before), snapshot, &answer, |delta| {
-            // The response describes only its last entry.
-            let offset = delta.to.metadata_offset();
-            let (epoch, decided_at_ms) =
-                if offset == answer.committed_offset { (answer.entry_epoch, answer.decided_at_ms) } else { (-1, -1) };
-            self.publications.publish(delta, MetadataProvenance { offset, epoch, decided_at_ms }, None);
-        })?;
+        let (image, publications) = (Arc::clone(&before), Arc::clone(&self.publications));
+        let replay = move || {
+            replay_entries(image, snapshot, &answer, |delta| {
+                // The response describes only its last entry.
+                let offset = delta.to.metadata_offset();
+                let (epoch, decided_at_ms) = if offset == answer.committed_offset {
+                    (answer.entry_epoch, answer.decided_at_ms)
+                } else {
+                    (-1, -1)
+                };
+                publications.publish(delta, MetadataProvenance { offset, epoch, decided_at_ms }, None);
+            })
+        };
+        let after = offload_if(is_long, &*offload, replay).await?;
         if !Arc::ptr_eq(&before, &after) {
-            self.observer = KafkaObserver::new(&self.cluster_id, after, answer.entry_epoch);
+            self.observer = KafkaObserver::new(&self.cluster_id, after, entry_epoch);
         }
         Ok(Outcome::Followed(ControllerKind::Dohle))
     }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use dohle_controller::Requester;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::describe_quorum_response::{PartitionData, TopicData};
-use dohle_protocol::messages::{CreateTopicsRequest, DescribeQuorumResponse, FollowMetadataRequest};
+use dohle_protocol::messages::{
+    CreateTopicsRequest, DescribeQuorumResponse, FollowMetadataRequest, FollowMetadataResponse,
+};
 use dohle_protocol::{ApiKey, Message, Reader};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
 use dohle_security::{ClientIdentity, Principal};
@@ -157,6 +159,30 @@ fn large_entry_is_kept_until_half_as_many_records_as_partitions_have_followed() 
         assert_eq!((second.entries.len(), second.snapshot), (2, None));
         assert_eq!(first.entries[0].records.as_ptr(), second.entries[0].records.as_ptr(), "it is encoded once");
         assert!(create("c", 200).await.snapshot.is_some());
+    });
+}
+
+#[test]
+fn brokers_that_start_together_share_a_snapshot_and_get_the_later_entries() {
+    simulate(12, async {
+        let cluster = Cluster::start(12).await;
+        let (controller, feed) = (cluster.quorum.controller(), cluster.link.end.lock().0.clone());
+        join(&controller, 1).await;
+        for n in 0..60 {
+            create_topic(&controller, &format!("t{n}")).await.unwrap();
+        }
+        let request = FollowMetadataRequest { cluster_id: CLUSTER_ID.to_owned(), offset: -1, ..Default::default() };
+        let (first, second) = tokio::join!(feed.follow(request.clone()), feed.follow(request.clone()));
+        create_topic(&controller, "later").await.unwrap();
+        let third = feed.follow(request.clone()).await;
+        let address = |response: &FollowMetadataResponse| response.snapshot.as_ref().unwrap().as_ptr();
+        assert_eq!([address(&second), address(&third)], [address(&first); 2]);
+        assert_eq!((third.entries.len(), third.committed_offset), (1, controller.image().metadata_offset()));
+        cluster.caught_up(&cluster.follower(CLUSTER_ID)).await;
+
+        sleep(Duration::from_secs(31)).await;
+        let fourth = feed.follow(request).await;
+        assert!(address(&fourth) != address(&first) && fourth.entries.is_empty(), "the first one is still kept");
     });
 }
 

@@ -9,6 +9,7 @@ mod following;
 mod kraft_leader;
 mod kraft_version;
 mod life;
+mod long_work;
 mod observing;
 mod quorum_state;
 mod restored;
@@ -66,6 +67,8 @@ struct Machine {
     disk_hangs: Arc<AtomicBool>,
     /// The longest time that writing or reading a snapshot takes, and other offloaded work but for the log's.
     work_max: Duration,
+    /// How long each decision in the pool for them takes. Needs a `work_max`.
+    decision_time: Duration,
     /// Whether it looks for the active controller itself, to observe the log and to become a voter.
     joins: bool,
     /// Whether the process of the last start is alive. Another one ends nothing that it has begun.
@@ -79,13 +82,17 @@ struct Machine {
 struct Slow {
     inner: Arc<dyn Offload>,
     randomness: Arc<dyn Randomness>,
+    min: Duration,
     max: Duration,
+    /// The `min` of the pool for decisions.
+    decision_time: Duration,
     is_alive: Arc<AtomicBool>,
 }
 
 impl Offload for Slow {
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) {
-        let time = Duration::from_micros(self.randomness.below(u64::try_from(self.max.as_micros()).unwrap().max(1)));
+        let time = self.min
+            + Duration::from_micros(self.randomness.below(u64::try_from(self.max.as_micros()).unwrap().max(1)));
         let (inner, is_alive) = (Arc::clone(&self.inner), Arc::clone(&self.is_alive));
         tokio::spawn(async move {
             sleep(time).await;
@@ -102,7 +109,8 @@ impl Offload for Slow {
         let (randomness, is_alive) = (Arc::clone(&self.randomness), Arc::clone(&self.is_alive));
         // Only a sync of the store waits for the disk.
         let max = if name == crate::quorum::STORE_POOL { self.max / 100 } else { self.max };
-        Arc::new(Self { inner: self.inner.pool(name, threads_max), randomness, max, is_alive })
+        let min = if name == crate::quorum::DECISIONS_POOL { self.decision_time } else { Duration::ZERO };
+        Arc::new(Self { inner: self.inner.pool(name, threads_max), randomness, min, max, is_alive, ..*self })
     }
 
     fn pause(&self, time: Duration) {
@@ -171,6 +179,7 @@ impl Machine {
             wire: Arc::default(),
             disk_hangs: Arc::default(),
             work_max: Duration::ZERO,
+            decision_time: Duration::ZERO,
             joins: false,
             is_alive: Arc::default(),
             born: Instant::now(),
@@ -199,7 +208,8 @@ impl Machine {
             let (inner, randomness) = (Arc::clone(&offload), Arc::clone(&environment.randomness));
             self.is_alive = Arc::new(AtomicBool::new(true));
             let is_alive = Arc::clone(&self.is_alive);
-            environment.offload = Arc::new(Slow { inner, randomness, max: self.work_max, is_alive });
+            let (min, max, decision_time) = (Duration::ZERO, self.work_max, self.decision_time);
+            environment.offload = Arc::new(Slow { inner, randomness, min, max, decision_time, is_alive });
         }
         let disk_hangs = Arc::clone(&self.disk_hangs);
         let open_store = move |folder: &Path| {

@@ -1,15 +1,19 @@
 //! The requests of the metadata quorum: consensus, changes of the voters, and nodes that follow the metadata.
 
+use std::sync::Arc;
+
 use dohle_controller::Requester;
 use dohle_network::Outcome;
 use dohle_protocol::header::ResponderRole;
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse, FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{DecodeError, ErrorCode};
 use dohle_quorum::{ReplicaService, VoterRequest};
+use dohle_seams::OffloadExt;
 
 use crate::authorization::api::Api;
+use crate::handlers::controller::snapshot_budget::FREE_BYTES;
 use crate::metadata::controller_change;
-use crate::request::controller_context::{ControllerContext, NO_REDIRECTION};
+use crate::request::controller_context::{ControllerContext, NO_REDIRECTION, now_or_later};
 
 pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
     let request = match context.decode_authorized::<FollowMetadataRequest>()? {
@@ -31,8 +35,26 @@ pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Ou
         let responder = if request.controller_id < 0 { ResponderRole::Inactive(None) } else { NO_REDIRECTION };
         return Ok(Outcome::Now(context.encoder()((FollowMetadataResponse::default(), responder))));
     }
-    let feed = context.state.feed.clone();
-    Ok(context.answer(Box::pin(async move { (feed.follow(request).await, NO_REDIRECTION) })).await)
+    let (state, encode) = (Arc::clone(context.state), context.encoder());
+    Ok(now_or_later(Box::pin(async move {
+        let is_broker = request.controller_id < 0;
+        let response = state.feed.follow(request).await;
+        let size_bytes = response.snapshot.as_ref().map_or(0, |snapshot| snapshot.len());
+        if size_bytes <= FREE_BYTES || !is_broker {
+            return encode((response, NO_REDIRECTION));
+        }
+        let Some(reservation) = state.snapshot_budget.reserve(size_bytes).await else {
+            let error_code = ErrorCode::RequestTimedOut.code();
+            let error_message = Some("the controller is still sending the metadata to other brokers".to_owned());
+            return encode((
+                FollowMetadataResponse { error_code, error_message, ..Default::default() },
+                NO_REDIRECTION,
+            ));
+        };
+        // This copies the snapshot.
+        state.environment.offload.run(move || encode((response, NO_REDIRECTION))).await.holding(reservation)
+    }))
+    .await)
 }
 
 pub(crate) async fn exchange(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {

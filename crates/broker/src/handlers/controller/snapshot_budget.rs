@@ -1,0 +1,79 @@
+//! Limits how many bytes of snapshots are on their way to brokers.
+//!
+//! After a power failure, all brokers ask at once, and each response is a copy of all metadata. Together they would
+//! exceed the memory for unsent responses, and the listener would close the connections before any broker had its copy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_network::ConnectionLimits;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::timeout;
+
+/// Smaller snapshots need no reservation.
+pub(crate) const FREE_BYTES: usize = 1024 * 1024;
+/// A broker waits 30 seconds for its response, which leaves ten for the transfer.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// A broker that does not read its response holds up the others for no longer.
+const RESERVED_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotBudget {
+    free: Arc<Semaphore>,
+    size_bytes: usize,
+}
+
+/// Dropping it frees the bytes.
+pub(crate) type Reservation = oneshot::Sender<()>;
+
+impl SnapshotBudget {
+    pub(crate) fn new() -> Self {
+        let size_bytes = ConnectionLimits::default().unsent_response_bytes_max;
+        Self { free: Arc::new(Semaphore::new(size_bytes)), size_bytes }
+    }
+
+    /// Waits in line for room, and returns `None` if that takes too long. Two snapshots always fit, and more than
+    /// eight never do, because the thread that sends them also sends the heartbeats of the quorum.
+    pub(crate) async fn reserve(&self, size_bytes: usize) -> Option<Reservation> {
+        let size_bytes = u32::try_from(size_bytes.clamp(self.size_bytes / 8, self.size_bytes / 2)).ok()?;
+        let permit = timeout(WAIT_MAX, Arc::clone(&self.free).acquire_many_owned(size_bytes)).await.ok()?.ok()?;
+        let (reservation, dropped) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = timeout(RESERVED_MAX, dropped).await;
+            drop(permit);
+        });
+        Some(reservation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// The second at which each of so many brokers gets its turn, if each keeps its reservation for `transfer`.
+    async fn turns(brokers: usize, transfer: Duration) -> Vec<Option<u64>> {
+        let (budget, began) = (SnapshotBudget::new(), Instant::now());
+        let broker = async |_| {
+            let _reservation = budget.reserve(120_000_000).await?;
+            let turn = began.elapsed().as_secs();
+            sleep(transfer).await;
+            Some(turn)
+        };
+        join_all((0..brokers).map(broker)).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_snapshots_are_sent_two_at_a_time() {
+        assert_eq!(turns(5, Duration::from_secs(1)).await, [0, 0, 1, 1, 2].map(Some));
+        let mut slow = turns(7, Duration::from_secs(8)).await;
+        assert_eq!((slow.pop(), slow.pop()), (Some(None), Some(Some(16))), "the last one is told to ask again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn brokers_that_do_not_read_lose_their_reservations() {
+        assert_eq!(turns(3, Duration::from_secs(600)).await, [0, 0, 10].map(Some));
+    }
+}
