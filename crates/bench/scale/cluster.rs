@@ -10,6 +10,7 @@ use dohle_nodes::waiting::{PATIENCE, wait_for};
 use dohle_nodes::{Builder, Nodes, Program, Roles, temporary_folder};
 use dohle_protocol::messages::DescribeQuorumRequest;
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use dohle_protocol::messages::describe_quorum_response::PartitionData as QuorumState;
 
 use crate::connection::Connection;
 use crate::process::{CpuClock, resident_bytes};
@@ -38,13 +39,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn start(program: &Program) -> Result<Self> {
+    /// `more_settings` are lines of properties for all nodes.
+    pub(crate) fn start(program: &Program, more_settings: &str) -> Result<Self> {
         let roles = CONTROLLERS.map(|id| (id, Roles::Controller)).into_iter().chain([(BROKER, Roles::Broker)]);
         let mut monitoring = Vec::new();
-        // All nodes share the cores of one machine, which must not cause elections or end sessions. A snapshot in the
-        // background would be counted as a part of something else.
+        // A snapshot in the background would be counted as a part of something else.
         let settings = format!(
-            "controller.quorum.fetch.timeout.ms=10000\nbroker.session.timeout.ms=60000\nconsole.listener=\n\
+            "{more_settings}\nconsole.listener=\n\
              metadata.log.max.record.bytes.between.snapshots={}\nleader.imbalance.check.interval.seconds={}\n\
              unclean.leader.election.interval.ms={}",
             i64::MAX,
@@ -75,7 +76,10 @@ impl Cluster {
 
     /// The offset of the last committed entry.
     pub(crate) fn offset(&mut self) -> Result<i64> {
-        Ok(describe_quorum(&mut self.active)?.1 - 1)
+        let state = describe_quorum(&mut self.active).context(
+            "the controller is no longer active; on a busy machine, --set controller.quorum.fetch.timeout.ms=10000",
+        )?;
+        Ok(state.high_watermark - 1)
     }
 
     /// Lets `count` stand-ins follow the active controller from `offset` on.
@@ -105,10 +109,16 @@ impl Cluster {
         Ok([resident_bytes(pid)?, peak.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0])
     }
 
-    /// Waits until the stand-ins have all metadata, and the nodes are quiet.
+    /// Waits until the stand-ins and the broker, if it runs, have all metadata, and the nodes are quiet.
     pub(crate) fn settle(&mut self) -> Result<()> {
         let offset = self.offset()?;
         self.followers.wait_for(offset)?;
+        if self.nodes[BROKER].is_running() {
+            wait_for("the broker to have all metadata", PATIENCE, || {
+                let observers = describe_quorum(&mut self.active).ok()?.observers;
+                observers.iter().any(|it| it.replica_id == BROKER && it.log_end_offset > offset).then_some(())
+            })?;
+        }
         let used = || self.nodes.iter().map(|node| self.cpu(node.id).unwrap_or_default()).collect::<Vec<_>>();
         wait_for("the nodes to be quiet", PATIENCE, || {
             let before = used();
@@ -149,15 +159,13 @@ impl Cluster {
 fn find_active(nodes: &Nodes) -> Result<(i32, Connection)> {
     let leads = |id: i32| {
         let mut connection = Connection::open(&nodes[id].address()).ok()?;
-        (describe_quorum(&mut connection).ok()?.0 == id).then_some((id, connection))
+        (describe_quorum(&mut connection).ok()?.leader_id == id).then_some((id, connection))
     };
     wait_for("an active controller", PATIENCE, || CONTROLLERS.into_iter().find_map(leads))
 }
 
-/// The leader and the high watermark.
-fn describe_quorum(controller: &mut Connection) -> Result<(i32, i64)> {
+fn describe_quorum(controller: &mut Connection) -> Result<QuorumState> {
     let topic = TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![PartitionData::default()] };
     let response = controller.succeed(1, &DescribeQuorumRequest { topics: vec![topic] })?;
-    let log = response.topics.first().and_then(|topic| topic.partitions.first()).context("no metadata log")?;
-    Ok((log.leader_id, log.high_watermark))
+    response.topics.into_iter().flat_map(|topic| topic.partitions).next().context("no metadata log")
 }

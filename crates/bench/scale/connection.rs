@@ -37,13 +37,18 @@ impl Connection {
         Ok(response.into())
     }
 
-    /// Sends a request in a flexible version, and returns its response. Fails if that has an error anywhere.
-    pub(crate) fn succeed<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
+    /// Sends a request in a flexible version, and returns its response.
+    pub(crate) fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
         let frame = self.exchange(version, request)?;
         let mut reader = Reader::new(&frame);
         reader.int32()?;
         reader.skip_tagged_fields()?;
-        let (response, mut error) = (Q::Response::decode(&mut reader, version)?, None);
+        Ok(Q::Response::decode(&mut reader, version)?)
+    }
+
+    /// The same, but fails if the response has an error anywhere.
+    pub(crate) fn succeed<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
+        let (response, mut error) = (self.call(version, request)?, None);
         response.visit_errors(&mut |code| error = error.or((code != 0).then_some(code)));
         error.map_or(Ok(response), |code| Err(anyhow::anyhow!("{:?} has failed with error {code}", Q::KEY)))
     }

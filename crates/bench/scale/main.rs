@@ -39,22 +39,22 @@ struct Options {
     /// The number of brokers that have partitions
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i32).range(4..=1000))]
     brokers: i32,
-    /// How many of them fetch the metadata [default: all]
-    #[arg(long)]
-    followers: Option<i32>,
     /// The number of partitions, each with three replicas
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(i32).range(10_000..))]
     partitions: i32,
     /// The partitions of a topic. Each number is measured in a cluster of its own
     #[arg(long, default_values_t = [5000, 4], num_args = 1.., value_parser = clap::value_parser!(i32).range(1..10_000))]
     topic_sizes: Vec<i32>,
+    /// A property for all nodes, such as longer timeouts on a busy machine
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
     for size in &options.topic_sizes {
         println!("\n{} brokers, {} topics with {size} partitions each", options.brokers, options.partitions / size);
-        let mut cluster = Cluster::start(&Program::Dohle(options.dohle.clone()))?;
+        let mut cluster = Cluster::start(&Program::Dohle(options.dohle.clone()), &options.set.join("\n"))?;
         measure(&mut cluster, &options, *size).with_context(|| cluster.nodes.last_words())?;
     }
     Ok(())
@@ -64,7 +64,7 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     let controllers = CONTROLLERS.map(|id| cluster.nodes[id].address()).to_vec();
     let mut stand_ins = StandIns::new(&mut cluster.active, controllers)?;
     (1..=options.brokers).try_for_each(|id| stand_ins.start(&mut cluster.active, id))?;
-    let followers = options.followers.unwrap_or(options.brokers);
+    let followers = options.brokers;
     println!("{:<58}{:>12}{:>12}", "CPU time in ms", "controller", "broker");
 
     let offset = cluster.offset()?;
@@ -81,6 +81,7 @@ fn measure(cluster: &mut Cluster, options: &Options, topic_size: i32) -> Result<
     let offset = cluster.offset()?;
     cluster.follow(followers, offset)?;
     start_of_broker(cluster)?;
+    row(cluster, "all stand-ins fetch the whole metadata at once", |it| it.follow(followers, -1))?;
     everyday_work(cluster, "full")?;
     let topics = requests_for_everything(cluster, options)?;
     failure_of_broker(cluster, &mut stand_ins, &topics)?;
@@ -108,10 +109,11 @@ fn everyday_work(cluster: &mut Cluster, state: &str) -> Result<()> {
 fn start_of_broker(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[BROKER].stop()?;
     cluster.settle()?;
+    let copy = cluster.nodes[BROKER].data().join("metadata-copy");
+    std::fs::remove_file(&copy).with_context(|| format!("remove {}", copy.display()))?;
     let before = cluster.cpu(cluster.active_id)?;
     cluster.nodes.start(BROKER)?;
-    // It begins its copy of the metadata a second later.
-    sleep(Duration::from_secs(2));
+    wait_for("the broker's copy of the metadata", PATIENCE, || copy.exists().then_some(()))?;
     cluster.settle()?;
     print(
         "a broker starts, and stores its copy of the metadata",
@@ -130,15 +132,16 @@ fn requests_for_everything(cluster: &mut Cluster, options: &Options) -> Result<V
         requests::describe_all(&mut broker).map(|it| topics = it)
     })?;
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    // A partition with three replicas takes more than this.
+    ensure!(size_bytes > 40 * partitions, "Metadata has only {size_bytes} bytes for {partitions} partitions");
     let mut command = Command::new(&options.dohle);
     command.args(["status", "--bootstrap-server", &cluster.nodes[BROKER].address()]);
     let before = cpu_of_children()?;
     row(cluster, "dohle status", |_| {
         // It finds problems, because the real broker cannot describe the settings of a stand-in.
         let finished = Running::start("dohle status", command)?.finish(PATIENCE)?;
-        if !finished.output.iter().any(|line| line.starts_with(&format!("{partitions} partitions"))) {
-            println!("dohle status gives no report: {}", finished.text());
-        }
+        let has_report = finished.output.iter().any(|line| line.starts_with(&format!("{partitions} partitions")));
+        ensure!(has_report, "it gives no report: {}", finished.text());
         Ok(())
     })?;
     println!("  the command itself uses {} ms", (cpu_of_children()? - before).as_millis());
@@ -152,14 +155,22 @@ fn failure_of_broker(cluster: &mut Cluster, stand_ins: &mut StandIns, topics: &[
         it.active.succeed(1, &last).map(drop)
     })?;
     let led = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader_id == 1);
-    println!("  it has led {} partitions", led.count());
+    let led = led.count();
+    println!("  it has led {led} partitions");
 
     // Ends its session, which would keep its next process from registering.
     cluster.active.succeed(1, &BrokerHeartbeatRequest { want_shut_down: true, ..last })?;
     row(cluster, "it registers again, and is unfenced", |it| stand_ins.start(&mut it.active, 1))?;
     let expansions = requests::isr_expansions(topics, 1, stand_ins);
-    row(cluster, "it joins the ISRs, with one AlterPartition for each leader", |it| {
-        expansions.iter().try_for_each(|request| it.active.succeed(3, request).map(drop))
+    row(cluster, "it joins the ISRs, and leads again at the next check", |it| {
+        expansions.iter().try_for_each(|request| it.active.succeed(3, request).map(drop))?;
+        let mut returned = 0;
+        wait_for("the preferred leaders", PATIENCE, || {
+            let lines = it.nodes[it.active_id].take_log();
+            let count = |line: &String| line.split_once("preferred replicas partitions=")?.1.parse::<usize>().ok();
+            returned += lines.iter().filter_map(count).sum::<usize>();
+            (returned >= led).then_some(())
+        })
     })?;
 
     let leaving = BrokerHeartbeatRequest { want_shut_down: true, ..stand_ins.silence(2)? };
@@ -173,9 +184,8 @@ fn failure_of_broker(cluster: &mut Cluster, stand_ins: &mut StandIns, topics: &[
 
 fn automatic_balancing(cluster: &mut Cluster) -> Result<()> {
     let mut broker = cluster.broker()?;
-    requests::set_balancing(&mut broker, true)?;
-    sleep(Duration::from_secs(2));
     row(cluster, "auto.balance.enable: five seconds with a new topic in each", |it| {
+        requests::set_balancing(&mut broker, true)?;
         (0..5).try_for_each(|number| {
             sleep(Duration::from_secs(1));
             requests::create(&mut it.active, &[format!("watched-{number}")], 3)

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use dohle_nodes::CLUSTER_ID;
 use dohle_nodes::waiting::PATIENCE;
-use dohle_protocol::Reader;
 use dohle_protocol::messages::broker_registration_request::{Feature, Listener};
 use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest, FollowMetadataRequest};
 use dohle_protocol::records::metadata::{MetadataRecord, RegisterBrokerRecord};
+use dohle_protocol::{ErrorCode, Reader};
 
 use crate::connection::Connection;
 
@@ -139,8 +139,15 @@ impl Followers {
             followers.offsets.push(reached);
             thread::spawn(move || {
                 while let Some(reached) = shared.upgrade()
-                    && let Ok(response) = connection.succeed(0, &follow(id, reached.load(Ordering::Relaxed)))
+                    && let Ok(response) = connection.call(0, &follow(id, reached.load(Ordering::Relaxed)))
                 {
+                    match ErrorCode::from_code(response.error_code) {
+                        Some(ErrorCode::None) if response.committed_offset >= 0 => {}
+                        // Others are getting their snapshots.
+                        Some(ErrorCode::RequestTimedOut) => continue,
+                        // The controller is no longer the active one.
+                        _ => return,
+                    }
                     snapshots.fetch_add(response.snapshot.is_some().into(), Ordering::Relaxed);
                     reached.store(response.committed_offset, Ordering::Relaxed);
                 }
@@ -151,9 +158,12 @@ impl Followers {
 
     /// Waits until all have the metadata up to `offset`.
     pub(crate) fn wait_for(&self, offset: i64) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
-        while self.offsets.iter().any(|reached| reached.load(Ordering::Relaxed) < offset) {
-            ensure!(Instant::now() < end, "a stand-in does not get the metadata up to {offset}");
+        let mut last_progress = (usize::MAX, Instant::now());
+        while let behind @ 1.. = self.offsets.iter().filter(|it| it.load(Ordering::Relaxed) < offset).count() {
+            if behind < last_progress.0 {
+                last_progress = (behind, Instant::now());
+            }
+            ensure!(last_progress.1.elapsed() < PATIENCE, "{behind} stand-ins do not get the metadata up to {offset}");
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
