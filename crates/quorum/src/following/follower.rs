@@ -336,6 +336,11 @@ impl FollowerTask {
                 self.link.on_other_cluster();
                 return Ok(Outcome::NoController(reason.to_owned()));
             }
+            // The active controller is busy with the snapshots of other brokers.
+            Some(ErrorCode::RequestTimedOut) => {
+                *self.last_followed.lock() = Some(Instant::now());
+                return Ok(Outcome::NoController(reason.to_owned()));
+            }
             error => return Ok(Outcome::NoController(format!("{error:?}: {reason}"))),
         }
         let before = self.publications.image();
@@ -343,6 +348,10 @@ impl FollowerTask {
         // of a rebuilt quorum begins with a snapshot.
         let size_bytes = answer.snapshot.iter().chain(answer.entries.iter().map(|it| &it.records)).map(|it| it.len());
         let (is_long, offload) = (size_bytes.sum::<usize>() >= MANY_BYTES, Arc::clone(&self.environment.offload));
+        if is_long {
+            // The time of the replay is no silence of the controller.
+            *self.last_followed.lock() = Some(Instant::now() + ANSWER_MAX);
+        }
         let (image, entry_epoch) = (Arc::clone(&before), answer.entry_epoch);
         let replay = move || replay_snapshot(image, &answer).map(|snapshot| (snapshot, answer));
         let (snapshot, answer) = offload_if(is_long, &*offload, replay).await?;

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 /// Smaller snapshots need no reservation.
 pub(crate) const FREE_BYTES: usize = 1024 * 1024;
-/// A broker waits 30 seconds for its response, which leaves ten for the transfer.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+/// A broker that heard nothing for longer would report that no controller is active.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A broker that does not read its response holds up the others for no longer.
 const RESERVED_MAX: Duration = Duration::from_secs(10);
 
@@ -32,7 +32,7 @@ impl SnapshotBudget {
         Self { free: Arc::new(Semaphore::new(size_bytes)), size_bytes }
     }
 
-    /// Waits in line for room, and returns `None` if that takes too long. Two snapshots always fit, and more than
+    /// Waits for room, and returns `None` if the broker has to ask again. Two snapshots always fit, and more than
     /// eight never do, because the thread that sends them also sends the heartbeats of the quorum.
     pub(crate) async fn reserve(&self, size_bytes: usize) -> Option<Reservation> {
         let size_bytes = u32::try_from(size_bytes.clamp(self.size_bytes / 8, self.size_bytes / 2)).ok()?;
@@ -54,26 +54,31 @@ mod tests {
     use super::*;
 
     /// The second at which each of so many brokers gets its turn, if each keeps its reservation for `transfer`.
-    async fn turns(brokers: usize, transfer: Duration) -> Vec<Option<u64>> {
+    async fn turns(brokers: usize, size_bytes: usize, transfer: Duration) -> Vec<u64> {
         let (budget, began) = (SnapshotBudget::new(), Instant::now());
         let broker = async |_| {
-            let _reservation = budget.reserve(120_000_000).await?;
+            let _reservation = loop {
+                if let Some(reservation) = budget.reserve(size_bytes).await {
+                    break reservation;
+                }
+            };
             let turn = began.elapsed().as_secs();
             sleep(transfer).await;
-            Some(turn)
+            turn
         };
-        join_all((0..brokers).map(broker)).await
+        let mut turns = join_all((0..brokers).map(broker)).await;
+        turns.sort_unstable();
+        turns
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_snapshots_are_sent_two_at_a_time() {
-        assert_eq!(turns(5, Duration::from_secs(1)).await, [0, 0, 1, 1, 2].map(Some));
-        let mut slow = turns(7, Duration::from_secs(8)).await;
-        assert_eq!((slow.pop(), slow.pop()), (Some(None), Some(Some(16))), "the last one is told to ask again");
+    async fn two_to_eight_snapshots_are_sent_at_a_time() {
+        assert_eq!(turns(5, 900_000_000, Duration::from_secs(3)).await, [0, 0, 3, 3, 6]);
+        assert_eq!(turns(9, 2_000_000, Duration::from_secs(3)).await[7..], [0, 3]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn brokers_that_do_not_read_lose_their_reservations() {
-        assert_eq!(turns(3, Duration::from_secs(600)).await, [0, 0, 10].map(Some));
+        assert_eq!(turns(3, 120_000_000, Duration::from_secs(600)).await, [0, 0, 10]);
     }
 }
