@@ -152,7 +152,8 @@ fn failure_of_broker(cluster: &mut Cluster, stand_ins: &mut StandIns, topics: &[
     // The controller decides the same for a broker that it finds dead.
     let last = BrokerHeartbeatRequest { want_fence: true, ..stand_ins.silence(1)? };
     row(cluster, "a broker is fenced, and all others learn the new leaders", |it| {
-        it.active.succeed(1, &last).map(drop)
+        // Like a broker, it repeats a heartbeat that has timed out.
+        wait_for("the fencing", PATIENCE, || it.active.succeed(1, &last).ok().map(drop))
     })?;
     let led = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader_id == 1);
     let led = led.count();
