@@ -9,8 +9,12 @@ use anyhow::{Context, Result};
 use crate::faults::Kind;
 
 /// The errors that a kind of fault causes, until the end of its round.
-const EXPLAINED: [(Kind, &str); 2] =
-    [(Kind::Bucket, "cannot use the bucket"), (Kind::FullDisk, "No space left on device")];
+const EXPLAINED: [(Kind, &str); 4] = [
+    (Kind::Bucket, "cannot use the bucket"),
+    (Kind::Cut, "cannot use the bucket"),
+    (Kind::Pause, "cannot use the bucket"),
+    (Kind::FullDisk, "No space left on device"),
+];
 
 /// Adds lines to the file `NAME.log` in `out`.
 pub(crate) fn append(out: &Path, name: &str, lines: &[String]) -> Result<()> {
