@@ -21,6 +21,20 @@ export ROCKSDB_LIB_DIR := $(ROCKSDB)-quick
 export ROCKSDB_STATIC := 1
 endif
 
+# The processor for `make build`, `make package` and `make test-package`. Debian 12 can build for aarch64 on any machine.
+ARCH := $(shell uname -m)
+ifeq ($(ARCH),$(shell uname -m))
+PRODUCTS := $(CARGO_TARGET_DIR)
+PACKAGES := $(CARGO_TARGET_DIR)/package
+CROSS :=
+else ifeq ($(ARCH),aarch64)
+PRODUCTS := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu
+PACKAGES := $(CARGO_TARGET_DIR)/package-aarch64
+CROSS := scripts/cross
+else
+$(error ARCH must be aarch64, or that of this machine)
+endif
+
 # The broker that `make run` starts and that tests use.
 DOHLE := $(CARGO_TARGET_DIR)/quick/dohle
 # Cargo enables the features of dependencies that the selected packages ask for, so all builds of these two programs select both.
@@ -28,7 +42,7 @@ BUILD := cargo build --profile quick --locked --package dohle --package dohle-be
 # Together with their dependencies, these are nearly all crates of the broker that can be compiled without RocksDB.
 LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console storage tools)
 # The broker of the packages, which takes longer to build because it is optimised across crates.
-DIST := $(CARGO_TARGET_DIR)/dist/dohle
+DIST := $(PRODUCTS)/dist/dohle
 # Builds a program that comes with the tests.
 BUILD_FOR_TESTS := CARGO_INCREMENTAL=$${CARGO_INCREMENTAL:-0} cargo build --locked --workspace
 BENCH := $(CARGO_TARGET_DIR)/quick/dohle-bench
@@ -86,8 +100,9 @@ setup-clients: setup
 	@scripts/setup clients
 
 build: prerequisites ## Build the broker as packages contain it, with link-time optimisation
-	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)" 1)
-	$(if $(ROCKSDB),ROCKSDB_LIB_DIR="$(ROCKSDB)") scripts/build
+	$(if $(CROSS),@scripts/setup aarch64)
+	$(if $(ROCKSDB),@$(CROSS) scripts/rocksdb "$(PRODUCTS)/rocksdb" 1)
+	$(if $(ROCKSDB),ROCKSDB_LIB_DIR="$(PRODUCTS)/rocksdb") $(CROSS) scripts/build
 
 quick: prerequisites ## Build the broker of `make run` without starting it
 	$(if $(ROCKSDB),@scripts/rocksdb "$(ROCKSDB)-quick" g $(BUILD) $(LIBRARIES))
@@ -96,8 +111,12 @@ quick: prerequisites ## Build the broker of `make run` without starting it
 run: quick ## Start a broker on localhost:9092 with its data in ./data
 	exec "$(DOHLE)" server $(ARGS)
 
-package: build ## Build a Debian package, a tarball and the context of a container image
-	@scripts/package "$(DIST)" "$(CARGO_TARGET_DIR)/package"
+package: build ## Build a Debian package, a tarball and the context of a container image (ARCH=aarch64 for ARM)
+	@scripts/package "$(DIST)" "$(PACKAGES)"
+
+.PHONY: test-package
+test-package: setup-clients build ## Test the binary of the packages with the quick start, checksums, codecs and TLS (ARCH=aarch64 under QEMU)
+	scripts/test-package "$(DIST)" $(CROSS)
 
 cluster: quick ## Start three brokers on localhost:9092, 9192 and 9292, with their data in ./data/cluster
 	@exec scripts/cluster "$(DOHLE)" $(ARGS)

@@ -32,12 +32,26 @@ fn main() -> io::Result<()> {
     let out = PathBuf::from(variable("OUT_DIR"));
     let script = out.join("hot-functions.ld");
     fs::write(&script, linker_script(&fs::read_to_string(LIST)?))?;
-    if linker_accepts(&script, &out)? {
-        println!("cargo::rustc-link-arg-bins=-T{}", script.display());
-    } else {
-        println!("cargo::warning=this linker cannot order functions, so the broker will need more CPU at low rates");
+    let order = format!("-T{}", script.display());
+    let with_lld = lld_of_rust().map(|folder| vec![format!("-B{folder}"), "-fuse-ld=lld".to_owned(), order.clone()]);
+    for arguments in with_lld.into_iter().chain([vec![order]]) {
+        if linker_accepts(&arguments, &out)? {
+            arguments.iter().for_each(|argument| println!("cargo::rustc-link-arg-bins={argument}"));
+            return Ok(());
+        }
     }
+    println!("cargo::warning=this linker cannot order functions, so the broker will need more CPU at low rates");
     Ok(())
+}
+
+/// The folder in which rustup puts lld, unless rustc uses that anyway or the user has chosen a linker. GNU ld needs
+/// many minutes to match the patterns against all functions.
+fn lld_of_rust() -> Option<String> {
+    if variable("CARGO_CFG_TARGET_ARCH") == "x86_64" || variable("CARGO_ENCODED_RUSTFLAGS").contains("-fuse-ld") {
+        return None;
+    }
+    let sysroot = Command::new(variable("RUSTC")).args(["--print", "sysroot"]).output().ok()?.stdout;
+    Some(format!("{}/lib/rustlib/{}/bin/gcc-ld", String::from_utf8(sysroot).ok()?.trim(), variable("HOST")))
 }
 
 fn variable(name: &str) -> String {
@@ -80,12 +94,12 @@ fn linker_script(list: &str) -> String {
 }
 
 /// GNU ld and lld accept the script, while gold and mold refuse it.
-fn linker_accepts(script: &Path, out: &Path) -> io::Result<bool> {
+fn linker_accepts(arguments: &[String], out: &Path) -> io::Result<bool> {
     let source = out.join("empty.rs");
     fs::write(&source, "fn main() {}")?;
     let mut rustc = Command::new(variable("RUSTC"));
     rustc.arg(source).arg("--out-dir").arg(out).args(["--target", &variable("TARGET")]);
     rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
     rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    Ok(rustc.arg(format!("-Clink-arg=-T{}", script.display())).output()?.status.success())
+    Ok(rustc.args(arguments.iter().map(|argument| format!("-Clink-arg={argument}"))).output()?.status.success())
 }

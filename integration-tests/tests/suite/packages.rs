@@ -13,6 +13,7 @@ use dohle_integration_tests::process::{Running, run_to_end, said};
 use dohle_integration_tests::requirement::{Missing, skip};
 use dohle_integration_tests::waiting::PATIENCE;
 use libtest_mimic::{Completion, Trial};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::containers;
@@ -35,11 +36,32 @@ fn install_and_serve() -> Result<()> {
     // Compression takes a minute.
     pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run_to_end(pack)?;
+    checksums_and_bills_are_right(&packages)?;
     later_glibc_is_refused(&folder.path().join("refused"))?;
     static_cpp_library_needs_no_later_glibc(&folder.path().join("libraries")).context("the C++ library")?;
     tarball_runs(&find(&packages, ".tar.gz")?, folder.path()).context("the tarball")?;
     containers::all_ways_lead_to_a_broker(&packages.join("container")).context("the container")?;
     debian_package_runs(&find(&packages, ".deb")?).context("the Debian package")
+}
+
+fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
+    let mut check = Command::new("sha256sum");
+    check.args(["--check", "--strict", "SHA256SUMS"]).current_dir(packages);
+    let checked = Running::start("sha256sum", check)?.succeed(PATIENCE)?.output;
+    ensure!(checked.len() == 4, "two packages and two bills should have checksums: {checked:?}");
+
+    let bill: Value = serde_json::from_slice(&fs::read(packages.join("container/root/licenses/dohle.cdx.json"))?)?;
+    let components = bill["components"].as_array().context("the bill has no components")?;
+    let named = |name: &str| components.iter().find(|it| it["name"] == name);
+    for name in ["rustls", "librocksdb-sys", "libc6", "bash"] {
+        ensure!(named(name).is_some(), "the bill of the image lacks {name}");
+    }
+    ensure!(named("proptest").is_none(), "the bill has a crate that only tests use");
+    for it in components.iter().filter(|it| it["purl"].as_str().is_some_and(|url| url.starts_with("pkg:cargo/"))) {
+        let has_hash = it["hashes"][0]["content"].as_str().is_some_and(|hash| hash.len() == 64);
+        ensure!(has_hash && it["licenses"][0]["expression"].is_string(), "a checksum or licence is missing: {it}");
+    }
+    Ok(())
 }
 
 fn later_glibc_is_refused(out: &Path) -> Result<()> {
@@ -116,9 +138,7 @@ fn tarball_runs(tarball: &Path, folder: &Path) -> Result<()> {
     run_to_end(unpack)?;
     let name = tarball.file_name().unwrap_or_default().to_string_lossy().replace(".tar.gz", "");
     let unpacked = folder.join(name);
-    for file in
-        ["config/server.properties", "LICENSE", "THIRD-PARTY-LICENSES.txt", "dohle.service", "bin/kafka-run-class"]
-    {
+    for file in ["config/server.properties", "LICENSE", "dohle.cdx.json", "dohle.service", "bin/kafka-run-class"] {
         ensure!(unpacked.join(file).exists(), "{file} is missing");
     }
     for tool in ["kafka-acls", "kafka-reassign-partitions", "kafka-transactions", "kafka-topics.sh"] {
