@@ -136,8 +136,8 @@ impl DiskFile for LiveFile {
     fn read_in_memory(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         read_fully(buffer, position, |rest, at| {
             match rustix::io::preadv2(&self.0, &mut [IoSliceMut::new(rest)], at, ReadWriteFlags::NOWAIT) {
-                // The file system does not support this.
-                Err(rustix::io::Errno::OPNOTSUPP) => self.0.read_at(rest, at),
+                // The file system does not support this, or an emulator such as QEMU lacks the call.
+                Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => self.0.read_at(rest, at),
                 other => other.map_err(io::Error::from),
             }
         })
