@@ -1,7 +1,7 @@
 //! Keeps work that grows with the cluster off the control runtime.
 //!
-//! Its only thread also sends the heartbeats of the quorum and of the broker. If a decision held them up for longer than
-//! the leader's lease, it could not be committed, and each further leader would fail at the same decision.
+//! Its only thread also sends the heartbeats of the quorum and of the broker. If a decision held them up for longer
+//! than the leader's lease, it could not be committed, and each further leader would fail at the same decision.
 
 use dohle_metadata::Image;
 use dohle_seams::{Offload, OffloadExt};

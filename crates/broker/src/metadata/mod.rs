@@ -5,4 +5,5 @@ pub(crate) mod internal_topics;
 pub(crate) mod newest;
 pub(crate) mod outage;
 pub(crate) mod published;
+pub(crate) mod snapshot_budget;
 pub(crate) mod topic_creation;

@@ -13,9 +13,9 @@ use dohle_seams::Environment;
 use crate::accounting::errors::RequestErrors;
 use crate::accounting::metering::ClientQuotaManager;
 use crate::authorization::access::{Access, AuditedAuthorizer};
-use crate::handlers::controller::snapshot_budget::SnapshotBudget;
 use crate::metadata::newest::NewestMetadata;
 use crate::metadata::outage::OutageWatch;
+use crate::metadata::snapshot_budget::SnapshotBudget;
 use crate::outbound::lost_brokers::LostBrokers;
 use crate::process::loggers::Loggers;
 

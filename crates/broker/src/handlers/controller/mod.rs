@@ -6,7 +6,6 @@ pub(crate) mod describing;
 pub(crate) mod kafka_voters;
 mod node_requests;
 pub(crate) mod quorum;
-pub(crate) mod snapshot_budget;
 
 use std::sync::Arc;
 

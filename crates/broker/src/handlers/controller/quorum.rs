@@ -11,8 +11,8 @@ use dohle_quorum::{ReplicaService, VoterRequest};
 use dohle_seams::OffloadExt;
 
 use crate::authorization::api::Api;
-use crate::handlers::controller::snapshot_budget::FREE_BYTES;
 use crate::metadata::controller_change;
+use crate::metadata::snapshot_budget::FREE_BYTES;
 use crate::request::controller_context::{ControllerContext, NO_REDIRECTION, now_or_later};
 
 pub(crate) async fn follow_metadata(context: ControllerContext<'_>) -> Result<Outcome, DecodeError> {
