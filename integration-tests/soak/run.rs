@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use dohle_integration_tests::interrupt::wait_for;
-use dohle_integration_tests::nodes::{Nodes, Program};
+use dohle_integration_tests::nodes::{Node, Nodes, Program};
 use dohle_integration_tests::observer::Observer;
+use dohle_integration_tests::process::said;
 
 use crate::audit::{Audit, Behind, Marks};
 use crate::clients::{Clients, Programs};
@@ -85,6 +86,10 @@ impl Run {
         if played.is_err() {
             // The files should have the last lines. Whatever else this finds is not the first violation.
             let _ = (self.read_logs(), self.clients.collect(&mut self.audit, &self.out));
+            page.note(match self.keep_disks() {
+                Ok(()) => "the disks of all nodes are beside the logs".to_owned(),
+                Err(error) => format!("the disks could not be kept: {error:#}"),
+            });
         }
         played?;
         let unplayed = kinds.iter().filter(|kind| page.rounds.iter().all(|round| round.kind != **kind));
@@ -141,6 +146,16 @@ impl Run {
         }
         // This adds what the audit leaves out: the bytes of the batches, the changelog, and the offsets of the groups.
         self.wait_until("the verification of the mirror", |run| Ok(mirror::difference(&run.mirror, &run.cluster)))
+    }
+
+    /// Kills all nodes, and copies their disks. A seed does not repeat a violation, so they are the only evidence.
+    fn keep_disks(&mut self) -> Result<()> {
+        self.cluster.nodes.iter_mut().chain(self.mirror.iter_mut()).for_each(Node::kill);
+        let of_cluster = NODES.map(|id| (format!("node-{id}"), self.cluster.disk(id)));
+        for (name, disk) in of_cluster.into_iter().chain([("mirror".to_owned(), self.mirror[mirror::NODE].data())]) {
+            said("cp", &["-a", &disk.display().to_string(), &self.out.join(name).display().to_string()])?;
+        }
+        Ok(())
     }
 
     /// Waits until all is well, and audits the records.
