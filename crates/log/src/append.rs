@@ -15,7 +15,7 @@ use dohle_seams::{DiskFile, Fault};
 
 use crate::error::AppendError;
 use crate::partition_log::{PartitionLog, segment_bytes};
-use crate::producer_state::ProducerEntry;
+use crate::producer_state::{ProducerEntry, ProducerStateError};
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RollReason, Segment};
 use crate::transaction_index::AbortedTransaction;
 
@@ -136,9 +136,8 @@ impl PartitionLog {
         if !header.has_producer_id() {
             return None;
         }
-        let reader = &self.reader;
+        let log_start_offset = self.reader.log_start_offset();
         let known_at = |base_offset, last_offset, log_append_time_ms| {
-            let log_start_offset = reader.log_start_offset();
             Some(Ok(LogAppendInfo { base_offset, last_offset, log_append_time_ms, log_start_offset, duplicate: true }))
         };
         if let Some(marker) = marker {
@@ -162,7 +161,24 @@ impl PartitionLog {
             .admit_producer(header, now_ms)
             .and_then(|()| self.verifications.check(batch, &self.producers))
             .and_then(|()| if self.may_have_lost_sequence(header) { Ok(()) } else { self.producers.check(header) });
-        checked.err().map(|error| Err(error.into()))
+        let error = checked.err()?;
+        if matches!(error, ProducerStateError::OutOfOrder { .. }) {
+            match self.search_duplicate(header) {
+                Ok(Some(it)) => {
+                    self.producers.note_retry(ProducerId(header.producer_id));
+                    return known_at(Offset(it.base_offset), Offset(it.last_offset()), it.max_timestamp);
+                }
+                Ok(None) => {}
+                Err(error) => return Some(Err(AppendError::Storage(Arc::new(error)))),
+            }
+        }
+        Some(Err(error.into()))
+    }
+
+    /// Whether the producer of a batch is known to have written all sequences before it.
+    #[must_use]
+    pub fn has_predecessor_of(&self, header: &BatchHeader) -> bool {
+        self.producers.has_predecessor_of(header)
     }
 
     /// If `batch` must go into a new segment, writes the pending batches and rolls the log.

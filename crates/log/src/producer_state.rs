@@ -10,12 +10,13 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionMarker;
 
 use crate::transaction_index::AbortedTransaction;
+use crate::transaction_verification::precedes;
 
 /// The coordinator's epoch of a producer without any marker.
 const NO_COORDINATOR: i32 = -1;
 
 /// The number of batches remembered per producer.
-const BATCHES_REMEMBERED: usize = 5;
+pub(crate) const BATCHES_REMEMBERED: usize = 5;
 
 /// The reason why a batch is rejected, given what its producer sent before.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -197,13 +198,27 @@ pub(crate) struct ProducerStates {
 impl ProducerStates {
     /// Returns the remembered batch with the same sequences, which its producer has sent again.
     pub(crate) fn duplicate_of(&self, header: &BatchHeader) -> Option<BatchMetadata> {
-        let entry = self.producers.get(&ProducerId(header.producer_id))?;
-        if header.base_sequence < 0 || entry.epoch != ProducerEpoch(header.producer_epoch) {
-            return None;
-        }
+        let entry = self.in_epoch_of(header).filter(|_| header.base_sequence >= 0)?;
         let (first, last) = (header.base_sequence, header.last_sequence());
         let is_same = |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
         entry.batches.iter().flatten().find(is_same).copied()
+    }
+
+    /// The offset of the producer's oldest remembered batch, if `header` is older and may still be one of its last five.
+    pub(crate) fn forgotten_before(&self, header: &BatchHeader) -> Option<Offset> {
+        let [Some(oldest), .., None] = self.in_epoch_of(header)?.batches else { return None };
+        precedes(header.last_sequence(), oldest.first_sequence()).then(|| oldest.first_offset())
+    }
+
+    /// Whether the producer is known to have written all sequences before a batch.
+    pub(crate) fn has_predecessor_of(&self, header: &BatchHeader) -> bool {
+        let last = self.in_epoch_of(header).and_then(ProducerEntry::last);
+        last.is_some_and(|last| !precedes(last.last_sequence.wrapping_add(1), header.base_sequence))
+    }
+
+    fn in_epoch_of(&self, header: &BatchHeader) -> Option<&ProducerEntry> {
+        let entry = self.producers.get(&ProducerId(header.producer_id))?;
+        (entry.epoch == ProducerEpoch(header.producer_epoch)).then_some(entry)
     }
 
     /// Checks that no newer instance of the producer has written.
@@ -242,8 +257,7 @@ impl ProducerStates {
 
     /// Whether only a marker tells of the producer in the epoch of the batch.
     pub(crate) fn has_only_marker(&self, header: &BatchHeader) -> bool {
-        let entry = self.producers.get(&ProducerId(header.producer_id));
-        entry.is_some_and(|entry| entry.epoch.0 == header.producer_epoch && entry.last().is_none())
+        self.in_epoch_of(header).is_some_and(|entry| entry.last().is_none())
     }
 
     /// Checks a marker before it is appended. With `has_new_epoch`, its epoch must be above that of the transaction's

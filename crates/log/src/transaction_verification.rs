@@ -39,7 +39,8 @@ struct VerificationEntries {
 }
 
 /// Whether a producer has sent `sequence` before `other`. Sequences wrap around from 2^31-1 to 0.
-pub(crate) fn precedes(sequence: i32, other: i32) -> bool {
+#[must_use]
+pub fn precedes(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&(other.wrapping_sub(sequence) & i32::MAX))
 }
 

@@ -208,6 +208,23 @@ impl Segment {
         })
     }
 
+    /// Calls `see` with the header of every batch that ends within `offsets`, and returns the size of these batches in
+    /// bytes. It finds none if the batch at either bound is damaged.
+    pub(crate) fn for_each_header(&self, offsets: Range<Offset>, mut see: impl FnMut(&BatchHeader)) -> io::Result<u64> {
+        let position = |offset| -> io::Result<u64> {
+            Ok(self.find(offset, Waiting::ForDisk)?.map_or(self.size_bytes(), |batch| batch.position))
+        };
+        let bytes = match position(offsets.start).and_then(|start| Ok(start..position(offsets.end)?.max(start))) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(0),
+            bytes => bytes?,
+        };
+        self.sweep(bytes.clone(), |header, _| {
+            see(header);
+            Ok(())
+        })?;
+        Ok(bytes.end - bytes.start)
+    }
+
     /// Whether an aborted transaction ends in this segment, at or after `offset`.
     pub(crate) fn has_aborted_since(&self, offset: Offset) -> bool {
         self.inner.read().transactions.as_ref().is_some_and(|transactions| transactions.reaches(offset))

@@ -73,6 +73,39 @@ fn retried_batch_is_a_duplicate_and_a_gap_is_rejected() {
 }
 
 #[test]
+fn batches_in_flight_are_duplicates_although_a_snapshot_has_only_the_last() {
+    for (between, first, is_truncated) in [(0, 0, false), (40, 0, false), (40, i32::MAX - 7, true)] {
+        let disk = disk(1);
+        let mut log = open(&disk);
+        let sent = |index: i32, count| Sent::by(9, first.wrapping_add(3 * index) & i32::MAX, count);
+        append(&mut log, &sent(-1, 3), 1).unwrap();
+        let mut offsets = Vec::new();
+        for index in 0..5 {
+            offsets.push(append(&mut log, &sent(index, 3), 1).unwrap().base_offset);
+            fill(&mut log, between);
+        }
+        let end = log.reader().log_end_offset();
+        if is_truncated {
+            log.roll(NOW).unwrap();
+            fill(&mut log, 1);
+            log.truncate_to(end).unwrap();
+        } else {
+            log.close().unwrap();
+            log = reopen_cleanly(&disk, end);
+        }
+        for (index, offset) in (0..).zip(offsets) {
+            let again = append(&mut log, &sent(index, 3), 1).unwrap();
+            assert_eq!((again.duplicate, again.base_offset, again.last_offset), (true, offset, offset.plus(2)));
+        }
+        // One was never sent, and the other is the sixth from the end.
+        for other in [sent(0, 2), sent(-1, 3)] {
+            assert_eq!(append(&mut log, &other, 1).unwrap_err().error_code(), ErrorCode::OutOfOrderSequenceNumber);
+        }
+        assert_eq!(append(&mut log, &sent(5, 3), 1).unwrap().base_offset, end);
+    }
+}
+
+#[test]
 fn failed_write_on_a_full_disk_changes_nothing() {
     for capacity in (0..6_000).step_by(137) {
         let disk = disk(1);
