@@ -54,9 +54,6 @@ impl Writer {
             .set("sasl.username", USER)
             .set("sasl.password", PASSWORD)
             .set("enable.idempotence", "true")
-            // If one batch is refused and the next one is out of order, librdkafka raises its epoch. It then sends
-            // batches again whose responses were lost, and no broker can recognize them as duplicates.
-            .set("max.in.flight.requests.per.connection", "1")
             // Longer than any fault. If a login is renewed and times out, librdkafka fails the records behind it.
             .set("socket.timeout.ms", "60000")
             .set("reconnect.backoff.max.ms", "1000")

@@ -137,18 +137,21 @@ impl Partition {
         });
         let Some((leadership, leader_epoch, insync, required)) = standing else {
             let error = self.why_not_appending();
-            pending.into_iter().for_each(|append| append.refuse(error.clone()));
+            pending.into_iter().for_each(|append| self.refuse_transiently(append, error.clone()));
             return;
         };
         if let Some(refusal) = self.refusal_for_space() {
             // Open transactions can still end.
             let refused = pending.extract_if(.., |append| !append.batch.header.is_control());
-            refused.for_each(|append| append.refuse(refusal.clone()));
+            refused.for_each(|append| self.refuse_transiently(append, refusal.clone()));
         }
         if insync < required {
             let refused = pending.extract_if(.., |append| append.required_acks.needs_insync_replicas());
-            refused.for_each(|append| append.refuse(ProduceError::NotEnoughReplicas { insync, required }));
+            refused.for_each(|append| {
+                self.refuse_transiently(append, ProduceError::NotEnoughReplicas { insync, required })
+            });
         }
+        self.refuse_overtaking(log, &mut pending);
         let now_ms = self.environment.clock.now_ms();
         let batches: Vec<&ValidatedBatch> = pending.iter().map(|append| &append.batch).collect();
         let start = self.reader().log_end_offset();
@@ -178,26 +181,21 @@ impl Partition {
                     }
                     appended.push((append, result));
                 }
-                Err(error) => {
-                    let mut refusal = None;
-                    if let AppendError::Storage(error) = &error {
-                        refusal = is_no_space(error).then(|| self.no_space(error));
-                        failure = Some(Arc::clone(error));
-                    }
-                    if let AppendError::Producer(ProducerStateError::NoRoom(_)) = &error {
-                        // The error code alone would send the user looking for replicas.
-                        refusal = Some(ProduceError::NoSpace(error.to_string().into()));
-                    }
-                    if let AppendError::Producer(ProducerStateError::OutOfOrder { last_offset, .. }) = &error
-                        && self.may_have_refused_a_predecessor(*last_offset)
-                    {
-                        // With the error of its predecessor, the client sends both again in order. librdkafka would
-                        // take a gap as proof that the other is not in the log, and could write
-                        // it twice.
-                        refusal = Some(ProduceError::NotLeader);
-                    }
-                    append.refuse(refusal.unwrap_or_else(|| ProduceError::Append(Arc::new(error))));
+                Err(AppendError::Storage(error)) => {
+                    self.refuse_transiently(append, self.not_written(&error));
+                    failure = Some(error);
                 }
+                // The error code alone would send the user looking for replicas.
+                Err(error @ AppendError::Producer(ProducerStateError::NoRoom(_))) => {
+                    append.refuse(ProduceError::NoSpace(error.to_string().into()));
+                }
+                // A broker that did not host the partition yet has no note of its refusal (`refused_batches.rs`).
+                Err(AppendError::Producer(ProducerStateError::OutOfOrder { last_offset, .. }))
+                    if self.may_have_refused_a_predecessor(last_offset) =>
+                {
+                    append.refuse(ProduceError::NotLeader);
+                }
+                Err(error) => append.refuse(ProduceError::Append(Arc::new(error))),
             }
         }
         self.traffic().add(TopicCount::BytesIn, bytes);
@@ -226,7 +224,10 @@ impl Partition {
         role.leader().is_some_and(|leader| leader.may_have_refused_a_predecessor(last_offset, Instant::now()))
     }
 
-    fn no_space(&self, error: &io::Error) -> ProduceError {
+    fn not_written(&self, error: &Arc<io::Error>) -> ProduceError {
+        if !is_no_space(error) {
+            return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
+        }
         ProduceError::NoSpace(format!("cannot write to {}: {error}", self.directory().path().display()).into())
     }
 
@@ -235,7 +236,7 @@ impl Partition {
     fn finish_appends(&self, leadership: LeaderEpoch, appended: Vec<WrittenAppend>) {
         let Some(progress) = self.advance_high_watermark().filter(|progress| progress.leadership == leadership) else {
             let error = self.why_not_appending();
-            appended.into_iter().for_each(|(append, _)| append.refuse(error.clone()));
+            appended.into_iter().for_each(|(append, _)| self.refuse_transiently(append, error.clone()));
             return;
         };
         let mut waits = false;

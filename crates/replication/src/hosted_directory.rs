@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::directory_pools::DirectoryPools;
 use crate::disk_reserve::DiskReserve;
+use crate::refused_batches::RefusedBatches;
 use crate::truncated_records::TruncatedRecords;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
@@ -77,6 +78,7 @@ pub struct HostedDirectory {
     truncated: TruncatedRecords,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
+    pub(crate) refused_batches: Mutex<RefusedBatches>,
 }
 
 impl HostedDirectory {
@@ -94,6 +96,7 @@ impl HostedDirectory {
             reserve: DiskReserve::default(),
             truncated: TruncatedRecords::default(),
             unreadable: Mutex::default(),
+            refused_batches: Mutex::default(),
         })
     }
 
@@ -246,14 +249,14 @@ impl HostedDirectory {
     /// Records that a high watermark in this directory has moved. Runs for every append, so it only reads most of the
     /// time.
     pub(crate) fn high_watermark_moved(&self) {
-        if !self.high_watermarks_moved.load(Ordering::Relaxed) {
-            self.high_watermarks_moved.store(true, Ordering::Relaxed);
+        if !self.high_watermarks_moved.load(Ordering::SeqCst) {
+            self.high_watermarks_moved.store(true, Ordering::SeqCst);
         }
     }
 
     /// Whether a high watermark has moved since the last call.
     pub(crate) fn take_high_watermarks_moved(&self) -> bool {
-        self.high_watermarks_moved.swap(false, Ordering::Relaxed)
+        self.high_watermarks_moved.swap(false, Ordering::SeqCst)
     }
 
     /// Writes a checkpoint if its content has changed. `offsets` is called under the lock that serializes writes, so

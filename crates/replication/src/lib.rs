@@ -36,6 +36,7 @@ mod peers;
 mod rate_limit;
 mod record_deletion;
 mod record_source;
+mod refused_batches;
 mod replica_fetcher;
 mod replica_manager;
 mod reported_directories;

@@ -151,6 +151,8 @@ pub struct Partition {
     pub(crate) appends: AppendQueue,
     /// Whether a pool is about to write the queued appends.
     pub(crate) is_drain_queued: AtomicBool,
+    /// Whether the log directory may remember a batch that was refused here. Otherwise, appends skip its lock.
+    pub(crate) has_refusals: AtomicBool,
     pub(crate) log_changes: LogChanges,
     pub(crate) flushes: Flushes,
     /// Held while files are synced or a resync writes them, only by threads that may block.
@@ -242,6 +244,7 @@ impl Partition {
             log: Mutex::new(log),
             appends: AppendQueue::default(),
             is_drain_queued: AtomicBool::new(false),
+            has_refusals: AtomicBool::new(false),
             log_changes: LogChanges::default(),
             flushes: Flushes::default(),
             flushing: Mutex::default(),

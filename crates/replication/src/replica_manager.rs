@@ -384,11 +384,11 @@ impl ReplicaManager {
     /// Lets the next change of the metadata update the configuration of all hosted partitions, because the broker's
     /// defaults for topics have changed.
     pub fn topic_defaults_changed(&self) {
-        self.has_other_defaults.store(true, Ordering::Relaxed);
+        self.has_other_defaults.store(true, Ordering::Release);
     }
 
     pub(crate) fn take_changed_defaults(&self) -> bool {
-        self.has_other_defaults.swap(false, Ordering::Relaxed)
+        self.has_other_defaults.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn resolve_topic_config(&self, overrides: &BTreeMap<String, String>) -> TopicConfig {

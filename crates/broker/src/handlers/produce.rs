@@ -308,9 +308,14 @@ fn check(
     if name.is_internal() && context.header.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(refuse(ErrorCode::InvalidTopicException));
     }
-    partition.check_leadership(None).map_err(|error| refuse(error.error_code()))?;
     // Missing records are treated like an empty batch.
     let records = asked.records.take().unwrap_or_default();
+    if let Err(error) = partition.check_leadership(None) {
+        if let Ok(header) = BatchHeader::decode(&records) {
+            partition.note_refusal(&header, &ProduceError::NotLeader);
+        }
+        return Err(refuse(error.error_code()));
+    }
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),

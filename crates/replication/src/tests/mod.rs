@@ -10,6 +10,7 @@ mod leadership;
 mod manager;
 mod producer_budget;
 mod record_deletion;
+mod refused_batches;
 mod resync;
 mod storage;
 mod truncated_records;
