@@ -32,7 +32,10 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn install_and_serve() -> Result<()> {
     let folder = TempDir::with_prefix("dohle-test-")?;
     let packages = folder.path().join("packages");
-    let mut pack = Command::new(package_folder().join("../scripts/package"));
+    // Hardened machines have such a mask, and CI services ask for colours.
+    let mut pack = Command::new("sh");
+    pack.args(["-c", "umask 077 && exec \"$0\" \"$@\""]).env("CARGO_TERM_COLOR", "always");
+    pack.arg(package_folder().join("../scripts/package"));
     // Compression takes a minute.
     pack.arg(binary()?).arg(&packages).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run_to_end(pack)?;
@@ -56,6 +59,9 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
     for name in ["rustls", "librocksdb-sys", "libc6", "bash"] {
         ensure!(named(name).is_some(), "the bill of the image lacks {name}");
     }
+    let has_source = named("libc6").is_some_and(|it| it["properties"][0]["value"] == "glibc");
+    let has_system = components.iter().any(|it| it["type"] == "operating-system");
+    ensure!(has_source && has_system, "scanners need the system and the source packages to find advisories");
     ensure!(named("proptest").is_none(), "the bill has a crate that only tests use");
     for it in components.iter().filter(|it| it["purl"].as_str().is_some_and(|url| url.starts_with("pkg:cargo/"))) {
         let has_hash = it["hashes"][0]["content"].as_str().is_some_and(|hash| hash.len() == 64);
@@ -206,6 +212,7 @@ fn debian_package_runs(package: &Path) -> Result<()> {
     let access = output("stat", &["--format", "%a %U:%G", "/etc/dohle/server.properties"])?;
     ensure!(access == ["640 root:dohle"], "the settings have the mode and owner {access:?}");
     run("systemd-analyze", &["verify", "/usr/lib/systemd/system/dohle.service"])?;
+    run("test", &["-L", "/etc/systemd/system/multi-user.target.wants/dohle.service"]).context("enable the service")?;
     let (port, settings) = ports();
     use_broker(&mut server(&settings)?, port)?;
     run("dpkg", &install).context("upgrade")?;
