@@ -131,9 +131,11 @@ impl Run {
             let healed = self.gauges.seconds();
             let outcome = disturbed.and_then(|()| self.recover());
             let details = self.fault.take().map(|(_, details)| details).unwrap_or_default();
+            // The previous audit may have read a topic at its very beginning, and then waited for another one.
+            let unread = self.gauges.seconds() - page.rounds.last().map_or(0.0, |previous| previous.healed);
             page.rounds.push(Round { kind, details, began, healed, audited: self.gauges.seconds() });
             let seconds = self.gauges.seconds() - began;
-            let is_slow = seconds > topics::KEPT.as_secs_f64();
+            let is_slow = unread > topics::KEPT.as_secs_f64();
             let doubt = if is_slow { ", in which records may have expired unread" } else { "" };
             outcome.with_context(|| format!("round {}, {kind}, of {seconds:.0} s{doubt}", page.rounds.len()))?;
             page.write(&self.gauges.series)?;
