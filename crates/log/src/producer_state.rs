@@ -204,7 +204,7 @@ impl ProducerStates {
         entry.batches.iter().flatten().find(is_same).copied()
     }
 
-    /// The offset of the producer's oldest remembered batch, if `header` is older and may still be one of its last five.
+    /// The offset of the producer's oldest remembered batch, if `header` is older and may be among its last five.
     pub(crate) fn forgotten_before(&self, header: &BatchHeader) -> Option<Offset> {
         let [Some(oldest), .., None] = self.in_epoch_of(header)?.batches else { return None };
         precedes(header.last_sequence(), oldest.first_sequence()).then(|| oldest.first_offset())
