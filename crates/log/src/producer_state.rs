@@ -216,6 +216,11 @@ impl ProducerStates {
         last.is_some_and(|last| !precedes(last.last_sequence.wrapping_add(1), header.base_sequence))
     }
 
+    /// Whether the producer of a batch has any state, in whichever epoch.
+    pub(crate) fn knows_producer_of(&self, header: &BatchHeader) -> bool {
+        self.producers.contains_key(&ProducerId(header.producer_id))
+    }
+
     fn in_epoch_of(&self, header: &BatchHeader) -> Option<&ProducerEntry> {
         let entry = self.producers.get(&ProducerId(header.producer_id))?;
         (entry.epoch == ProducerEpoch(header.producer_epoch)).then_some(entry)

@@ -53,6 +53,8 @@ pub struct ValidatedBatch {
     pub log_append_time_ms: i64,
     /// The condition for a batch of a transaction, or for a marker.
     pub transaction: TransactionCheck,
+    /// Whether its producer has sent an earlier request on the same connection, whose result it may not know yet.
+    pub follows_request: bool,
 }
 
 impl ValidatedBatch {
@@ -61,7 +63,8 @@ impl ValidatedBatch {
     /// # Errors
     /// If `bytes` do not start with a valid header.
     pub fn own(bytes: Bytes, transaction: TransactionCheck) -> Result<Self, BatchError> {
-        Ok(Self { header: BatchHeader::decode(&bytes)?, bytes, log_append_time_ms: -1, transaction })
+        let header = BatchHeader::decode(&bytes)?;
+        Ok(Self { header, bytes, log_append_time_ms: -1, transaction, follows_request: false })
     }
 }
 
@@ -255,7 +258,8 @@ fn check(
         .into());
     }
     let header = BatchHeader::decode(&bytes)?;
-    Ok(ValidatedBatch { header, bytes, log_append_time_ms, transaction: TransactionCheck::default() })
+    let transaction = TransactionCheck::default();
+    Ok(ValidatedBatch { header, bytes, log_append_time_ms, transaction, follows_request: false })
 }
 
 fn too_large(size: usize, limit: usize) -> ValidationError {

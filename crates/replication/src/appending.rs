@@ -193,7 +193,7 @@ impl Partition {
                 Err(AppendError::Producer(ProducerStateError::OutOfOrder { last_offset, .. }))
                     if self.may_have_refused_a_predecessor(last_offset) =>
                 {
-                    append.refuse(ProduceError::NotLeader);
+                    self.refuse_transiently(append, ProduceError::NotLeader);
                 }
                 Err(error) => append.refuse(ProduceError::Append(Arc::new(error))),
             }

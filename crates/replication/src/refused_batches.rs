@@ -5,6 +5,10 @@
 //! unacknowledged batches a second time. From an unknown producer, the next batch would even be accepted. So it gets
 //! the error of its predecessor, and the producer sends both again in order. A producer that goes back to any
 //! refused batch has seen the errors, and is not held up: it may have given up the earlier ones.
+//!
+//! Not every refusal can be noted: the partition may not be hosted yet, or a written batch may be truncated. If the log
+//! does not know the producer, its next batch would be accepted, and librdkafka would report both as delivered. So such
+//! a batch is refused once, unless it has the first sequence or is the producer's first request on its connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,6 +17,7 @@ use std::time::Duration;
 use dohle_log::{PartitionLog, precedes};
 use dohle_model::TopicPartition;
 use dohle_protocol::record_batch::BatchHeader;
+use dohle_protocol::validation::ValidatedBatch;
 use tokio::time::Instant;
 
 use crate::append_completion::ProduceError;
@@ -23,7 +28,7 @@ use crate::partition::Partition;
 const AWAITED_MAX: Duration = Duration::from_secs(60);
 /// The least time between two searches for expired refusals.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// So many refusals take about 2 MB. Further ones are not remembered, as in Kafka.
+/// So many refusals take about 2 MB. Further ones are not remembered, as in Kafka, which is logged.
 const REFUSALS_MAX: usize = 10_000;
 
 /// The batch of a producer that was refused last.
@@ -35,18 +40,14 @@ struct Refusal {
     at: Instant,
 }
 
-impl Refusal {
-    fn is_overtaken_by(&self, header: &BatchHeader) -> bool {
-        self.epoch == header.producer_epoch && precedes(self.sequence, header.base_sequence)
-    }
-}
-
 /// The recent refusals in a log directory. Its partitions share them, so that their number has one limit.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedBatches {
     /// By partition and producer id.
     refusals: BTreeMap<(TopicPartition, i64), Refusal>,
     expired_at: Option<Instant>,
+    /// When it was last logged that there are too many.
+    warned_at: Option<Instant>,
 }
 
 impl RefusedBatches {
@@ -56,10 +57,32 @@ impl RefusedBatches {
             self.expired_at = Some(now);
         }
     }
+
+    /// Returns false if there is no room for the refusal.
+    fn note(&mut self, key: (TopicPartition, i64), header: &BatchHeader, error: ProduceError, at: Instant) -> bool {
+        if self.refusals.len() >= REFUSALS_MAX && !self.refusals.contains_key(&key) {
+            if self.warned_at.is_none_or(|warned_at| at - warned_at >= AWAITED_MAX) {
+                self.warned_at = Some(at);
+                tracing::warn!(
+                    topic_partition = %key.0,
+                    "{REFUSALS_MAX} refused batches wait for their retries; later batches may overtake any further ones"
+                );
+            }
+            return false;
+        }
+        let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
+        self.refusals.insert(key, Refusal { epoch, sequence, error, at });
+        true
+    }
 }
 
 fn has_sequence(header: &BatchHeader) -> bool {
     header.has_producer_id() && header.base_sequence >= 0
+}
+
+/// Whether the log would accept a batch although nothing shows that the one before it was written.
+fn may_overtake_unseen(log: &PartitionLog, batch: &ValidatedBatch) -> bool {
+    batch.follows_request && batch.header.base_sequence > 0 && !log.knows_producer_of(&batch.header)
 }
 
 impl Partition {
@@ -71,9 +94,7 @@ impl Partition {
         let (key, at) = ((self.topic_partition().clone(), header.producer_id), Instant::now());
         let mut refused = self.directory().refused_batches.lock();
         refused.expire(at);
-        if refused.refusals.len() < REFUSALS_MAX || refused.refusals.contains_key(&key) {
-            let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
-            refused.refusals.insert(key, Refusal { epoch, sequence, error: error.clone(), at });
+        if refused.note(key, header, error.clone(), at) {
             self.has_refusals.store(true, Ordering::Release);
         }
     }
@@ -84,23 +105,31 @@ impl Partition {
         append.refuse(error);
     }
 
-    /// Refuses those of `pending` that were sent behind a refused batch.
+    /// Refuses those of `pending` that were sent behind a refused batch, or may have been.
     pub(crate) fn refuse_overtaking(&self, log: &PartitionLog, pending: &mut Vec<PendingAppend>) {
-        if !self.has_refusals.load(Ordering::Acquire) {
+        if !self.has_refusals.load(Ordering::Acquire) && !pending.iter().any(|it| may_overtake_unseen(log, &it.batch)) {
             return;
         }
-        let key = |producer_id| (self.topic_partition().clone(), producer_id);
+        let (key, now) = (|producer_id| (self.topic_partition().clone(), producer_id), Instant::now());
         let mut refused = self.directory().refused_batches.lock();
-        refused.expire(Instant::now());
+        refused.expire(now);
         for append in std::mem::take(pending) {
             let header = &append.batch.header;
             if has_sequence(header) {
                 let key = key(header.producer_id);
-                // Another leader may have written the predecessor, before or after its refusal.
-                let overtaken = refused.refusals.get_mut(&key).filter(|it| it.is_overtaken_by(header));
-                if let Some(refusal) = overtaken.filter(|_| !log.has_predecessor_of(header)) {
-                    refusal.sequence = header.base_sequence;
-                    append.refuse(refusal.error.clone());
+                if let Some(refusal) = refused.refusals.get_mut(&key).filter(|it| it.epoch == header.producer_epoch) {
+                    // Another leader may have written the predecessor, before or after its refusal.
+                    if precedes(refusal.sequence, header.base_sequence) && !log.has_predecessor_of(header) {
+                        refusal.sequence = header.base_sequence;
+                        append.refuse(refusal.error.clone());
+                        continue;
+                    }
+                } else if may_overtake_unseen(log, &append.batch)
+                    && !pending.iter().rev().any(|earlier| earlier.batch.header.producer_id == header.producer_id)
+                    // Without the note, its retry would be refused, too.
+                    && refused.note(key.clone(), header, ProduceError::NotLeader, now)
+                {
+                    append.refuse(ProduceError::NotLeader);
                     continue;
                 }
                 refused.refusals.remove(&key);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dohle_log::{AppendError, LogAppendInfo};
 use dohle_metadata::Image;
 use dohle_model::{PartitionIndex, TopicId};
-use dohle_network::{CloseReason, Outcome, Response};
+use dohle_network::{CloseReason, Connection, Outcome, Response};
 use dohle_protocol::produce::{PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
@@ -95,6 +95,7 @@ pub(crate) fn handle<'a>(
     let mut view = super::read(context, body, ProduceView::read)?;
     view.merge_repeated();
     let now_ms = context.broker.environment.clock.now_ms();
+    let follows_request = follows_request(context.connection, &view);
     let mut checks = Vec::with_capacity(view.partitions.len());
     let denied_id = context.access.as_ref().and_then(|access| denied_transactional_id(access, &view));
     let mut rest = view.partitions.iter_mut();
@@ -131,7 +132,7 @@ pub(crate) fn handle<'a>(
                 });
             }
             verify_transaction(context, view.transactional_id.as_deref(), &mut checked, turn).await;
-            queue(context, view, checked, turn)
+            queue(context, view, checked, follows_request, turn)
         })));
     }
     let checked = checks.into_iter().map(|check| {
@@ -140,7 +141,14 @@ pub(crate) fn handle<'a>(
             Batch::Large(..) => unreachable!("there are no large batches"),
         })
     });
-    Ok(Validation::Done(queue(context, view, checked.collect(), turn)))
+    Ok(Validation::Done(queue(context, view, checked.collect(), follows_request, turn)))
+}
+
+/// Whether the producer of a request has sent an earlier one on this connection. A request that is refused counts, too.
+fn follows_request(connection: &Connection, view: &ProduceView) -> bool {
+    let header = view.partitions.iter().find_map(|partition| BatchHeader::decode(partition.records.as_ref()?).ok());
+    let producer_id = header.filter(BatchHeader::has_producer_id).map(|header| header.producer_id);
+    producer_id.is_some_and(|id| connection.replace_producer_id(id) == id)
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
@@ -216,6 +224,7 @@ fn queue(
     context: &RequestContext<'_>,
     view: ProduceView,
     mut checked: Vec<BatchResult<ValidatedBatch>>,
+    follows_request: bool,
     turn: &mut ProduceTurn,
 ) -> Outcome {
     let ProduceView { acks, timeout_ms, topics, partitions, .. } = view;
@@ -232,7 +241,8 @@ fn queue(
     let appends = checked
         .into_iter()
         .map(|result| {
-            let (partition, batch) = result?;
+            let (partition, mut batch) = result?;
+            batch.follows_request = follows_request;
             partition.enqueue_append(batch, required_acks, &completion, queued, None);
             turn.touch(&partition);
             queued += 1;

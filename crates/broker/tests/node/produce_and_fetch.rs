@@ -184,6 +184,24 @@ fn duplicate_batches_are_stored_once() {
 }
 
 #[test]
+fn batch_does_not_overtake_one_that_came_before_its_topic() {
+    simulate(3, |mut world: World| async move {
+        let node = world.start().await;
+        let mut client = world.connect();
+        let first = produce(&mut client, TOPIC, ALL, idempotent(5, 0, 0)).await;
+        assert_eq!(first.error_code, code(ErrorCode::UnknownTopicOrPartition));
+        world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
+        let again = code(ErrorCode::NotLeaderOrFollower);
+        // Producer 6 has expired. Its first request on the connection has nothing to overtake.
+        for (id, sequence, expected) in [(5, 2, (again, -1)), (5, 0, (0, 0)), (5, 2, (0, 2)), (6, 40, (0, 4))] {
+            let result = produce(&mut client, TOPIC, ALL, idempotent(id, 0, sequence)).await;
+            assert_eq!((result.error_code, result.base_offset), expected, "producer {id} sequence {sequence}");
+        }
+        node.shutdown().await;
+    });
+}
+
+#[test]
 fn pipelined_requests_get_responses_in_order() {
     simulate(4, |mut world: World| async move {
         let node = world.start().await;

@@ -15,18 +15,31 @@ use super::{Fixture, fixture, lead};
 use crate::append_completion::AppendCompletion;
 use crate::append_queue::RequiredAcks;
 
-/// Appends a record for each sequence in one write, and returns their offsets.
-fn send_as(fixture: &Fixture, (id, epoch): (i64, i16), sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
-    let completion = AppendCompletion::new(sequences.len());
-    for (index, sequence) in sequences.iter().enumerate() {
-        let mut builder = BatchBuilder::default().producer(id, epoch, *sequence);
-        builder.record(1, None, Some(b"v"), &[]);
-        let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
+fn batch((id, epoch): (i64, i16), sequence: i32) -> ValidatedBatch {
+    let mut builder = BatchBuilder::default().producer(id, epoch, sequence);
+    builder.record(1, None, Some(b"v"), &[]);
+    ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap()
+}
+
+/// Appends batches in one write, and returns their offsets.
+fn write(fixture: &Fixture, batches: impl ExactSizeIterator<Item = ValidatedBatch>) -> Vec<Result<i64, ErrorCode>> {
+    let completion = AppendCompletion::new(batches.len());
+    for (index, batch) in batches.enumerate() {
         fixture.partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, index, None);
     }
     fixture.partition.drain_appends();
     let results = completion.take_results().into_iter();
     results.map(|result| result.map(|it| it.base_offset.0).map_err(|error| error.error_code())).collect()
+}
+
+fn send_as(fixture: &Fixture, producer: (i64, i16), sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
+    write(fixture, sequences.iter().map(|sequence| batch(producer, *sequence)))
+}
+
+/// Sends batches whose connection has carried requests of their producer before.
+fn send_behind(fixture: &Fixture, producer: (i64, i16), sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
+    let behind = |sequence: &i32| ValidatedBatch { follows_request: true, ..batch(producer, *sequence) };
+    write(fixture, sequences.iter().map(behind))
 }
 
 fn send(fixture: &Fixture, sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
@@ -98,4 +111,46 @@ async fn refusals_of_a_follower_and_of_a_full_disk_count_too() {
     assert_eq!(send(&fixture, &[1]), [Err(NotEnoughReplicas)]);
     fixture.disk.set_capacity_bytes(None);
     assert_eq!(send(&fixture, &[2, 1]), [Err(NotEnoughReplicas), Ok(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_producer_waits_for_a_predecessor_whose_refusal_was_not_noted() {
+    let fixture = recovered(&[], &[]).await;
+    assert_eq!(send_behind(&fixture, (7, 0), &[1, 2]), [Err(NotLeaderOrFollower); 2]);
+    assert_eq!(send_behind(&fixture, (7, 0), &[3]), [Err(NotLeaderOrFollower)]);
+    assert_eq!(send_behind(&fixture, (7, 0), &[0, 1, 2, 3]), [Ok(0), Ok(1), Ok(2), Ok(3)]);
+    assert_eq!(send_behind(&fixture, (7, 0), &[5]), [Err(OutOfOrderSequenceNumber)], "it is known now");
+    assert_eq!(send_behind(&fixture, (8, 0), &[0, 1]), [Ok(4), Ok(5)], "the first batch is in the same write");
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_producer_continues_with_its_first_retry() {
+    let fixture = recovered(&[], &[]).await;
+    assert_eq!(send_behind(&fixture, (7, 0), &[40, 41]), [Err(NotLeaderOrFollower); 2]);
+    assert_eq!(send_behind(&fixture, (7, 0), &[40, 41]), [Ok(0), Ok(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_in_an_earlier_epoch_does_not_make_a_batch_a_retry() {
+    let fixture = recovered(&[], &[5]).await;
+    assert_eq!(send_behind(&fixture, (7, 1), &[1, 0, 1]), [Err(NotLeaderOrFollower), Ok(0), Ok(1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_producer_is_accepted_if_its_refusal_cannot_be_remembered() {
+    let fixture = recovered(&[], &[]).await;
+    for id in 0..10_000 {
+        assert_eq!(send_behind(&fixture, (id, 0), &[1]), [Err(NotLeaderOrFollower)]);
+    }
+    assert_eq!(send_behind(&fixture, (10_000, 0), &[1]), [Ok(0)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn gap_at_a_new_leader_holds_up_later_batches_beyond_its_first_seconds() {
+    let fixture = recovered(&[0], &[]).await;
+    follow(&fixture.partition, 2);
+    lead(&fixture.partition, &[1, 2], &[1, 2], 3);
+    assert_eq!(send(&fixture, &[2]), [Err(NotLeaderOrFollower)]);
+    advance(Duration::from_secs(3)).await;
+    assert_eq!(send(&fixture, &[3, 1, 2, 3]), [Err(NotLeaderOrFollower), Ok(1), Ok(2), Ok(3)]);
 }
