@@ -226,6 +226,8 @@ fn mistakes(number: usize, versions: Versions) -> Case {
     script.versions.add = added;
     script.add_partition(7);
     script.add_partition(0);
+    // Only the retry shows that this batch has not overtaken the refused one.
+    script.produce(0, 5);
     script.produce(0, 5);
     script.produce(0, 0);
     script.end(true);
@@ -248,7 +250,7 @@ fn mistakes(number: usize, versions: Versions) -> Case {
         script.push(26, versions.end, fields);
     }
     script.look();
-    script.case(&format!("mistakes, generation {number}"))
+    script.case(&format!("generation {number}, mistakes"))
 }
 
 /// All cases with transactions.
