@@ -28,7 +28,7 @@ use crate::partition::Partition;
 const AWAITED_MAX: Duration = Duration::from_secs(60);
 /// The least time between two searches for expired refusals.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
-/// So many refusals take about 2 MB. Further ones are not remembered, as in Kafka, which is logged.
+/// So many refusals take about 2 MB. Further ones are not remembered, and the broker warns of that.
 const REFUSALS_MAX: usize = 10_000;
 
 /// The batch of a producer that was refused last.
