@@ -44,6 +44,13 @@
     confluent-kafka:
       order: it uses librdkafka, which may reorder records when it retries, with any broker
 
+- id: produce-after-expiry
+  about: >-
+    A partition forgets an idempotent producer, which then sends to it and to another partition together, with a further
+    record closely behind. Each record is in the log exactly once, in order.
+  not_for:
+    kafka-go: it has no idempotent producer
+
 - id: partitioning
   about: Records with keys are in the partitions given by the client's default partitioner.
 

@@ -33,6 +33,7 @@ fn main() -> Result<()> {
         "payloads" => payloads::play(&play),
         "large-records" => large_records::play(&play),
         "produce-until-told" => producing::until_told(&play),
+        "produce-as-told" => producing::as_told(&play),
         "consume-automatic" => consuming::automatic(&play),
         "consume-manual" => consuming::manual(&play),
         "consume-own-offsets" => consuming::own_offsets(&play),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use dohle_integration_tests::events::Event;
 
 use crate::clients::Sender;
@@ -79,6 +79,20 @@ pub(crate) fn until_told(play: &Play) -> Result<()> {
             break;
         }
         sender.send(&play.topic, Some(number % 2), None, &number.to_string(), 100)?;
+    }
+    sender.finish()
+}
+
+/// Sends the value of each line of standard input to the partitions that follow it. This client has a request of its
+/// own for each partition.
+pub(crate) fn as_told(play: &Play) -> Result<()> {
+    let mut sender = Sender::new(play, &[("enable.idempotence", "true"), ("batch.size", "512"), ("linger.ms", "50")])?;
+    for line in std::io::stdin().lines() {
+        let line = line.context("read standard input")?;
+        let (value, partitions) = line.split_once(' ').context("a line names no partition")?;
+        for partition in partitions.split(' ') {
+            sender.send(&play.topic, Some(partition.parse()?), None, value, usize::MAX)?;
+        }
     }
     sender.finish()
 }

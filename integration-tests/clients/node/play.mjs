@@ -1,6 +1,7 @@
 // The arguments of drivers, shared by all libraries. integration-tests/README.md describes them.
 
 import { readFileSync } from 'node:fs'
+import { createInterface } from 'node:readline'
 
 /** The arguments of a scenario. */
 class Play {
@@ -71,6 +72,14 @@ export function toldToEnd () {
   return new Promise(resolve => {
     process.stdin.on('end', resolve).on('error', resolve).resume()
   })
+}
+
+/** Reads lines of the form `VALUE PARTITION...` until standard input ends, and yields the records of each. */
+export async function * toldRecords () {
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [value, ...partitions] = line.split(' ')
+    yield partitions.map(partition => ({ partition: Number(partition), value }))
+  }
 }
 
 /**

@@ -24,6 +24,7 @@ mod directory_moves;
 mod distance;
 mod dump_log;
 mod example;
+mod expired_producers;
 mod failing_jobs;
 mod failover;
 mod failures;

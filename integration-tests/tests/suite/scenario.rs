@@ -19,8 +19,8 @@ use libtest_mimic::{Completion, Trial};
 use crate::group_protocol::Protocol::{Classic, Consumer};
 use crate::stage::{LOGINS, Suite, explained_by, trial, trial_with_brokers};
 use crate::{
-    admin, consuming, group_members, group_takeover, kills, large_records, partitioning, payloads, producing, queues,
-    seeking, topics, transactions,
+    admin, consuming, expired_producers, group_members, group_takeover, kills, large_records, partitioning, payloads,
+    producing, queues, seeking, topics, transactions,
 };
 
 /// The context of one scenario with one family, on shared brokers.
@@ -84,6 +84,9 @@ fn judge(id: &str) -> Result<Judge> {
         }
         "produce-through-kills-consumer-protocol" => {
             Judge::WithBrokerOfItsOwn(|family, out, login| kills::produce_through_kills(family, out, login, Consumer))
+        }
+        "produce-after-expiry" => {
+            Judge::WithBrokerOfItsOwn(|family, _, login| expired_producers::produce_after_expiry(family, login))
         }
         "in-flight" => Judge::OnSharedBroker(producing::in_flight),
         "partitioning" => Judge::OnSharedBroker(partitioning::partitioning),

@@ -3,6 +3,7 @@
 package driver
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"os"
@@ -84,4 +85,20 @@ func ToldToEnd() <-chan struct{} {
 		close(told)
 	}()
 	return told
+}
+
+// SendAsTold reads lines of the form VALUE PARTITION... until standard input ends, and calls send for each partition.
+func SendAsTold(send func(value string, partition int32)) error {
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Scan() {
+		value, partitions, _ := strings.Cut(lines.Text(), " ")
+		for _, word := range strings.Fields(partitions) {
+			partition, err := strconv.ParseInt(word, 10, 32)
+			if err != nil {
+				return err
+			}
+			send(value, int32(partition))
+		}
+	}
+	return lines.Err()
 }

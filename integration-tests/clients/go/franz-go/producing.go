@@ -109,6 +109,27 @@ func produceUntilTold(play *driver.Play) error {
 	}
 }
 
+// produceAsTold sends the value of each line of standard input to the partitions that follow it.
+func produceAsTold(play *driver.Play) error {
+	client, err := newClient(play,
+		kgo.DefaultProduceTopic(play.Topic),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchMaxBytes(512),
+		kgo.ProducerLinger(50*time.Millisecond),
+	)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	err = driver.SendAsTold(func(value string, partition int32) {
+		client.Produce(ctx, &kgo.Record{Partition: partition, Value: []byte(value)}, printAcked)
+	})
+	if err != nil {
+		return err
+	}
+	return client.Flush(ctx)
+}
+
 // quickRetries reconnects to a restarted broker without a long wait.
 var quickRetries = kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })
 

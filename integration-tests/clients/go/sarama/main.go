@@ -14,6 +14,7 @@ func main() {
 		"produce-callbacks":   produceCallbacks,
 		"produce-idempotent":  produceIdempotent,
 		"produce-until-told":  produceUntilTold,
+		"produce-as-told":     produceAsTold,
 		"in-flight":           inFlight,
 		"partitioning":        partitioning,
 		"large-records":       largeRecords,

@@ -163,6 +163,22 @@ func produceUntilTold(play *driver.Play) error {
 	}
 }
 
+// produceAsTold sends the value of each line of standard input to the partitions that follow it.
+func produceAsTold(play *driver.Play) error {
+	config := idempotent(play)
+	config.Producer.Partitioner = sarama.NewManualPartitioner
+	config.Producer.MaxMessageBytes = 512
+	config.Producer.Flush.Frequency = 50 * time.Millisecond
+	sender, err := newSender(play, config, many)
+	if err != nil {
+		return err
+	}
+	defer sender.finish()
+	return driver.SendAsTold(func(value string, partition int32) {
+		sender.send(&sarama.ProducerMessage{Topic: play.Topic, Partition: partition, Value: sarama.StringEncoder(value)})
+	})
+}
+
 // partitioning leaves the choice of partitions to the default partitioner.
 func partitioning(play *driver.Play) error {
 	sender, err := newSender(play, newest(play), many)

@@ -19,6 +19,7 @@ public final class Driver {
             case "payloads" -> Payloads.play(play);
             case "large-records" -> LargeRecords.play(play);
             case "produce-until-told" -> Producing.untilTold(play);
+            case "produce-as-told" -> Producing.asTold(play);
             case "consume-automatic" -> Consuming.automatic(play);
             case "consume-manual" -> Consuming.manual(play);
             case "consume-own-offsets" -> Consuming.ownOffsets(play);

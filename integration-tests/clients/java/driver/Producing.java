@@ -1,5 +1,9 @@
 package driver;
 
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.nio.charset.StandardCharsets;
 import java.util.concurrent.Semaphore;
 import java.util.function.BooleanSupplier;
 import org.apache.kafka.clients.producer.Callback;
@@ -77,6 +81,22 @@ final class Producing {
                     unanswered.release();
                     reporting.onCompletion(metadata, error);
                 });
+            }
+        }
+    }
+
+    /** Sends the value of each line of standard input to the partitions that follow it. */
+    static void asTold(Play play) throws IOException {
+        BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        try (KafkaProducer<String, String> producer = Clients.producer(
+                play, "enable.idempotence", "true", "acks", "all", "batch.size", "512", "linger.ms", "50")) {
+            for (String line = input.readLine(); line != null; line = input.readLine()) {
+                String[] words = line.split(" ");
+                for (int i = 1; i < words.length; i++) {
+                    ProducerRecord<String, String> record =
+                            new ProducerRecord<>(play.topic, Integer.valueOf(words[i]), null, words[0]);
+                    producer.send(record, Clients.reporting(record));
+                }
             }
         }
     }

@@ -6,7 +6,7 @@ import { administer } from './administering.mjs'
 import { consumeAutomatic, consumeManual, hello } from './consuming.mjs'
 import { groupMember } from './group-member.mjs'
 import { largeRecords, payloads } from './payloads.mjs'
-import { partitioning, produceCallbacks, produceIdempotent, produceUntilTold } from './producing.mjs'
+import { partitioning, produceAsTold, produceCallbacks, produceIdempotent, produceUntilTold } from './producing.mjs'
 import { consumeOwnOffsets, pause, seek } from './seeking.mjs'
 import { topics } from './topics.mjs'
 import { transactions } from './transactions.mjs'
@@ -16,6 +16,7 @@ await main({
   'produce-callbacks': produceCallbacks,
   'produce-idempotent': produceIdempotent,
   'produce-until-told': produceUntilTold,
+  'produce-as-told': produceAsTold,
   partitioning,
   payloads,
   'large-records': largeRecords,

@@ -1,5 +1,5 @@
 import * as events from '../events.mjs'
-import { toldToEnd } from '../play.mjs'
+import { toldRecords, toldToEnd } from '../play.mjs'
 import { connection, quickRetries, Sender } from './clients.mjs'
 import { codecs, registerCodecs } from './codecs.mjs'
 
@@ -52,6 +52,15 @@ export async function produceUntilTold (play) {
     for (; messages.length < 20; number++) messages.push({ partition: number % 2, value: String(number) })
     await sender.send(messages)
   }
+  await sender.disconnect()
+}
+
+/** Sends the value of each line of standard input to the partitions that follow it. */
+export async function produceAsTold (play) {
+  const sender = await new Sender(play, { idempotent: true }).connect()
+  const sends = []
+  for await (const messages of toldRecords()) sends.push(sender.send(messages))
+  await Promise.all(sends)
   await sender.disconnect()
 }
 

@@ -6,7 +6,9 @@ import { administer } from './administering.mjs'
 import { consumeManual, hello } from './consuming.mjs'
 import { groupMember } from './group-member.mjs'
 import { largeRecords, payloads } from './payloads.mjs'
-import { inFlight, partitioning, produceCallbacks, produceIdempotent, produceUntilTold } from './producing.mjs'
+import {
+  inFlight, partitioning, produceAsTold, produceCallbacks, produceIdempotent, produceUntilTold
+} from './producing.mjs'
 import { consumeOwnOffsets, seek } from './seeking.mjs'
 import { topics } from './topics.mjs'
 import { transactions } from './transactions.mjs'
@@ -16,6 +18,7 @@ await main({
   'produce-callbacks': produceCallbacks,
   'produce-idempotent': produceIdempotent,
   'produce-until-told': produceUntilTold,
+  'produce-as-told': produceAsTold,
   'in-flight': inFlight,
   partitioning,
   payloads,

@@ -1,5 +1,5 @@
 import * as events from '../events.mjs'
-import { toldToEnd } from '../play.mjs'
+import { toldRecords, toldToEnd } from '../play.mjs'
 import { newProducer, quickRetries, send } from './clients.mjs'
 
 /** Sends `records` records with one of five keys, and as many without keys, with each codec. */
@@ -56,6 +56,19 @@ export async function produceUntilTold (play) {
       const numbers = Array.from({ length: 10 }, (_, place) => number + 2 * place + partition)
       await send(producer, numbers.map(number => ({ topic: play.topic, partition, value: String(number) })))
     }
+  }
+  await producer.close()
+}
+
+/**
+ * Sends the value of each line of standard input to the partitions that follow it. Each send is awaited, because
+ * concurrent sends would get the same sequence numbers.
+ */
+export async function produceAsTold (play) {
+  const producer = newProducer(play, { idempotent: true })
+  for await (const records of toldRecords()) {
+    const { offsets } = await producer.send({ messages: records.map(record => ({ topic: play.topic, ...record })) })
+    for (const { partition, offset } of offsets) events.acked(partition, offset, null, records[0].value)
   }
   await producer.close()
 }

@@ -1,5 +1,7 @@
 """Scenarios for producers."""
 
+import asyncio
+import sys
 import time
 
 from aiokafka import AIOKafkaProducer
@@ -50,6 +52,16 @@ async def until_told(play):
         while not told.is_set():
             await sender.send(b"%d" % number, partition=number % 2)
             number += 1
+
+
+async def as_told(play):
+    """Sends the value of each line of standard input to the partitions that follow it."""
+    async with Sender(play, enable_idempotence=True, max_batch_size=512, linger_ms=50) as sender:
+        # The producer runs in this thread, so another one has to wait for the input.
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            value, *partitions = line.split()
+            for partition in partitions:
+                await sender.send(value.encode(), partition=int(partition))
 
 
 async def partitioning(play):

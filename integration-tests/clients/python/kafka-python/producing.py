@@ -1,5 +1,6 @@
 """Scenarios for producers."""
 
+import sys
 import time
 
 from kafka import KafkaProducer
@@ -66,6 +67,16 @@ def until_told(play):
     while not told.is_set():
         sender.send(b"%d" % number, partition=number % 2, unanswered=100)
         number += 1
+    sender.finish()
+
+
+def as_told(play):
+    """Sends the value of each line of standard input to the partitions that follow it."""
+    sender = Sender(play, enable_idempotence=True, batch_size=512, linger_ms=50)
+    for line in sys.stdin:
+        value, *partitions = line.split()
+        for partition in partitions:
+            sender.send(value.encode(), partition=int(partition))
     sender.finish()
 
 

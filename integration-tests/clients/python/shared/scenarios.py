@@ -13,6 +13,7 @@ SCENARIOS = {
     "produce-callbacks": producing.callbacks,
     "produce-idempotent": producing.idempotent,
     "produce-until-told": producing.until_told,
+    "produce-as-told": producing.as_told,
     "partitioning": producing.partitioning,
     "in-flight": producing.in_flight,
     "payloads": producing.payloads,
