@@ -199,16 +199,16 @@ fn end(
     if is_repeated {
         let was_committed = known.state == TransactionState::CompleteCommit;
         return match new_producer_id {
+            // The coordinator has aborted it after its timeout. Clients recover from this error (KAFKA-20785).
+            _ if is_commit && !was_committed => Decision::Fail(ErrorCode::ProducerFenced),
             _ if was_committed != is_commit => Decision::Fail(ErrorCode::InvalidTxnState),
             _ if !current.is_reserved() => Decision::unchanged(current),
             Some(id) => Decision::changed(known.with_new_id(id, now_ms)),
             None => Decision::Reply(OperationResult::NeedsProducerId, None),
         };
     }
-    // A client may abort a transaction to which nothing was added, and gets a new epoch for it.
-    if known.state != TransactionState::Ongoing && is_commit {
-        return Decision::Fail(ErrorCode::InvalidTxnState);
-    }
+    // A client may end a transaction to which nothing was added, and gets a new epoch for it. A replaced coordinator
+    // that has missed the transaction cannot commit that, so its client gets a transient error (KAFKA-21181).
     match new_producer_id {
         _ if !current.is_exhausted() => Decision::changed(known.decided(is_commit, client_version, -1, now_ms)),
         Some(id) => Decision::changed(known.decided(is_commit, client_version, id, now_ms)),

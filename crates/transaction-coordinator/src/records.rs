@@ -47,6 +47,7 @@ impl TransactionRecord {
             transaction_last_update_timestamp_ms: transaction.updated_ms,
             transaction_start_timestamp_ms: transaction.started_ms,
             client_transaction_version: transaction.client_version,
+            last_producer_epoch: transaction.last_epoch,
         }
         .encode(value, self.version);
         true
@@ -74,7 +75,7 @@ impl TransactionRecord {
             producer: ProducerIdAndEpoch { id: value.producer_id, epoch: value.producer_epoch },
             previous_producer_id: value.previous_producer_id,
             next_producer_id: value.next_producer_id,
-            last_epoch: -1,
+            last_epoch: value.last_producer_epoch,
             timeout_ms: value.transaction_timeout_ms,
             state,
             partitions: partitions.map(|it| (it.topic.into(), it.partition_ids.into_iter().collect())).collect(),

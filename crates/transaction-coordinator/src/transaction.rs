@@ -101,7 +101,8 @@ pub(crate) struct TransactionMetadata {
     pub(crate) previous_producer_id: i64,
     /// The producer id after the current transaction, if the epochs of this one are used up, otherwise -1.
     pub(crate) next_producer_id: i64,
-    /// The epoch with which a client may repeat the last step, or -1. It is not stored.
+    /// The epoch with which a client may repeat the last step, or -1. It is stored from `transaction.version` 1
+    /// on (KAFKA-20357).
     pub(crate) last_epoch: i16,
     pub(crate) timeout_ms: i32,
     pub(crate) state: TransactionState,

@@ -168,7 +168,7 @@ fn producer_whose_transaction_took_too_long_aborts_and_continues() {
     assert_eq!(machine.end(first, false, 2), None, "waits for the markers");
     machine.write_markers();
     assert_eq!(machine.add(first, 1, 2), Some(Err(ErrorCode::ProducerFenced)));
-    assert_eq!(machine.end(first, true, 2), Some(Err(ErrorCode::InvalidTxnState)));
+    assert_eq!(machine.end(first, true, 2), Some(Err(ErrorCode::ProducerFenced)));
     let next = machine.end(first, false, 2).unwrap().unwrap();
     assert_eq!(next, producer(101, 1));
     assert_eq!(machine.add(next, 1, 2), Some(Ok(next)));

@@ -1,9 +1,10 @@
-//! Every request in every state, as Apache Kafka 4.3 answers it.
+//! Every request in every state, as Apache Kafka answers it with the fixes after 4.4.0.
 
-use dohle_protocol::ErrorCode;
+use dohle_protocol::{ErrorCode, Writer};
 
 use super::machine::partitions;
 use crate::decisions::{Decision, Operation, OperationResult};
+use crate::records::TransactionRecord;
 use crate::transaction::{ProducerIdAndEpoch, TransactionMetadata, TransactionState};
 
 const ID: i64 = 7;
@@ -60,13 +61,17 @@ fn every_state_answers_every_request_as_kafka_does() {
     // Nobody can tell a late request from an early one while a transaction ends.
     let answers: [(&str, Operation, [&str; 5]); 24] = [
         // Each transaction has an epoch of its own.
-        ("commit", end(CURRENT, true, 2), ["bad state", "PrepareCommit 6", "bad state", "bad state", "busy"]),
+        (
+            "commit",
+            end(CURRENT, true, 2),
+            ["PrepareCommit 6", "PrepareCommit 6", "PrepareCommit 6", "PrepareCommit 6", "busy"],
+        ),
         (
             "abort",
             end(CURRENT, false, 2),
             ["PrepareAbort 6", "PrepareAbort 6", "PrepareAbort 6", "PrepareAbort 6", "busy"],
         ),
-        ("repeated commit", end(PREVIOUS, true, 2), ["fenced", "fenced", "epoch 5", "bad state", "busy"]),
+        ("repeated commit", end(PREVIOUS, true, 2), ["fenced", "fenced", "epoch 5", "fenced", "busy"]),
         ("repeated abort", end(PREVIOUS, false, 2), ["fenced", "fenced", "bad state", "epoch 5", "busy"]),
         ("old commit", end(OLDER, true, 2), ["fenced", "fenced", "fenced", "fenced", "busy"]),
         ("old abort", end(OLDER, false, 2), ["fenced", "fenced", "fenced", "fenced", "busy"]),
@@ -112,6 +117,16 @@ fn every_state_answers_every_request_as_kafka_does() {
         assert_eq!(STAGES.map(decide), expected, "{request} in {STAGES:?}");
         assert_eq!(decide(PrepareAbort), decide(PrepareCommit), "{request}");
     }
+}
+
+#[test]
+fn request_for_the_next_epoch_can_be_repeated_at_a_coordinator_that_has_loaded_it() {
+    let transaction = Some(known(TransactionState::Empty, CURRENT));
+    let (mut key, mut value) = (Writer::new(), Writer::new());
+    TransactionRecord { transactional_id: "shop".into(), transaction, version: 1 }.encode(&mut key, &mut value);
+    let loaded = TransactionRecord::decode(&key.into_bytes(), Some(&value.into_bytes())).unwrap().transaction;
+    assert_eq!(outcome(begin(Some(PREVIOUS)).decide(loaded.as_ref(), 2, 0)), "Empty 5");
+    assert_eq!(outcome(begin(Some(OLDER)).decide(loaded.as_ref(), 2, 0)), "fenced");
 }
 
 #[test]
