@@ -73,7 +73,6 @@ impl Instance {
         if self.has_terminated {
             return Err(ErrorCode::InvalidRequest);
         }
-        self.has_terminated = request.terminating;
         // Clients shorten the interval before their first push at random, so only later ones can be early.
         let is_early = matches!(self.last_request, Some(LastRequest::Push(last)) if now < last + self.interval);
         if is_early && !request.terminating {
@@ -89,6 +88,8 @@ impl Instance {
         if compression.is_ok() && request.metrics.len() > size_bytes_max {
             return Err(ErrorCode::TelemetryTooLarge);
         }
+        // After a refusal, the client may send its last push again (KAFKA-20898).
+        self.has_terminated = request.terminating && compression.is_ok();
         compression
     }
 }
@@ -142,6 +143,14 @@ mod tests {
         assert_eq!(timeline.push(1, |request| request.terminating = true), Ok(()));
         assert_eq!(timeline.push(5000, |_| ()), Err(ErrorCode::InvalidRequest));
         assert_eq!(timeline.push(9000, |request| request.terminating = true), Err(ErrorCode::InvalidRequest));
+    }
+
+    #[test]
+    fn refused_terminating_push_may_be_repeated() {
+        let mut timeline = Timeline::new();
+        let stale = timeline.push(1, |request| (request.terminating, request.subscription_id) = (true, 6));
+        assert_eq!(stale, Err(ErrorCode::UnknownSubscriptionId));
+        assert_eq!(timeline.push(2, |request| request.terminating = true), Ok(()));
     }
 
     #[test]

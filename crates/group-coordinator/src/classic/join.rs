@@ -230,9 +230,9 @@ impl ClassicGroup {
             member.session_timeout_ms = join.session_timeout_ms;
             superseded = member.awaiting_join.replace(responder);
         });
-        // The client must have given up on the earlier request, since it sent another one.
+        // The client must have given up on the earlier request, since it sent another one (KAFKA-20938).
         if let Some(responder) = superseded {
-            refuse_join(context, responder, member_id, ErrorCode::RebalanceInProgress);
+            refuse_join(context, responder, member_id, ErrorCode::NotCoordinator);
         }
     }
 

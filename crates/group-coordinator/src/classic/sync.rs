@@ -74,9 +74,9 @@ impl ClassicGroup {
             return;
         }
         let Some(member) = self.members.get_mut(sync.member_id.as_str()) else { return };
-        // The client must have given up on the earlier request, since it sent another one.
+        // The client must have given up on the earlier request, since it sent another one (KAFKA-20938).
         if let Some(superseded) = member.awaiting_sync.replace(responder) {
-            answer_sync(context, superseded, sync_error(ErrorCode::RebalanceInProgress));
+            answer_sync(context, superseded, sync_error(ErrorCode::NotCoordinator));
         }
         if !self.is_leader(&sync.member_id) {
             return;
