@@ -88,6 +88,7 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
 pub(crate) fn complete(settings: &mut Settings, disk: &dyn Disk) -> anyhow::Result<()> {
     settings.resolve_references(&HostSource(disk));
     settings.derive_node_id(&rustix::system::uname().nodename().to_string_lossy());
+    settings.drop_single_node_defaults_in_cluster();
     jaas_file::apply(settings, disk, &java_options())
 }
 

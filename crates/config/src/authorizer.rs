@@ -53,6 +53,13 @@ impl ServerConfig {
             audit_log: Some(text(AUDIT_LOG)).filter(|path| !path.is_empty()).map(PathBuf::from),
         })
     }
+
+    /// Whether this node keeps clients away from a resource that no ACL matches. Only then can the removal of a grant
+    /// never let anybody in.
+    #[must_use]
+    pub fn denies_without_acls(&self) -> bool {
+        self.authorizer().is_some_and(|authorizer| !authorizer.allow_everyone_if_no_acl_found)
+    }
 }
 
 #[cfg(test)]

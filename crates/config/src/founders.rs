@@ -101,6 +101,28 @@ mod tests {
     }
 
     #[test]
+    fn only_a_single_node_keeps_one_replica_for_internal_topics() {
+        for (overrides, replicas) in [
+            ("num.partitions=3", 1),
+            ("cluster.id=abc controller.quorum.founders=1@a:1", 1),
+            ("node.id=7 controller.quorum.voters=7@a:1", 1),
+            ("controller.quorum.bootstrap.servers=a:1", 1),
+            ("cluster.id=abc controller.quorum.founders=1@a:1,2@b:1,3@c:1", 3),
+            ("cluster.id=abc controller.quorum.founders=2@b:1", 3),
+            ("controller.quorum.voters=1@a:1,2@b:1,3@c:1", 3),
+            ("controller.quorum.bootstrap.servers=a:1,b:1,c:1", 3),
+            ("process.roles=broker controller.quorum.bootstrap.servers=a:1", 3),
+            ("process.roles=broker controller.quorum.bootstrap.servers=a:1 offsets.topic.replication.factor=1", 1),
+        ] {
+            let mut settings = Settings::built_in();
+            overrides.split(' ').for_each(|text| settings.set_override(text).unwrap());
+            settings.drop_single_node_defaults_in_cluster();
+            let config = ServerConfig::resolve(&settings).unwrap().0;
+            assert_eq!(config.value("offsets.topic.replication.factor").as_i64(), Some(replicas), "{overrides}");
+        }
+    }
+
+    #[test]
     fn wrong_settings_are_named() {
         let founders = "cluster.id=abc\ncontroller.quorum.founders=0@a:1\n";
         for (lines, host_name, words) in [

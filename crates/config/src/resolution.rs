@@ -10,6 +10,7 @@ mod tests;
 mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::memory_budget::{self, LIMIT_MIN_BYTES};
 use crate::mirror_config::{ALLOWLIST, check_allowlist};
 use crate::property::{DefaultValue, Property, Scope, Support, properties};
 use crate::references::is_detail;
-use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources};
+use crate::server_config::{DerivedFields, REPLICA_SELECTORS, SHARE_PERSISTERS, ServerConfig, Sources, is_same_path};
 use crate::settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
 use crate::slips::instead_of;
 use crate::streams_group_config::STICKY_ASSIGNOR;
@@ -299,7 +300,8 @@ impl<'a> Resolution<'a> {
                 "When cordoned.log.dirs is set to *, it must not contain other values".to_owned()
             });
         } else {
-            let unknown: Vec<String> = cordoned.into_iter().filter(|entry| !log_dirs.contains(entry)).collect();
+            let is_log_dir = |entry: &str| log_dirs.iter().any(|dir| is_same_path(Path::new(dir), Path::new(entry)));
+            let unknown: Vec<String> = cordoned.into_iter().filter(|entry| !is_log_dir(entry)).collect();
             self.requirement("cordoned.log.dirs", unknown.is_empty(), || {
                 format!(
                     "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {}",

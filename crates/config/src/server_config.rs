@@ -329,6 +329,11 @@ pub(crate) const SHARE_PERSISTERS: [&str; 3] = [
     "",
 ];
 
+/// Whether two paths are equal once they are absolute, as Kafka compares log directories (KAFKA-20901).
+pub(crate) fn is_same_path(one: &Path, other: &Path) -> bool {
+    one == other || std::path::absolute(one).is_ok_and(|one| std::path::absolute(other).is_ok_and(|other| one == other))
+}
+
 impl ServerConfig {
     /// Whether the state of share groups is stored (`group.share.persister.class.name`). Only tests turn that off.
     #[must_use]
@@ -370,10 +375,10 @@ impl ServerConfig {
         Ok(Self::resolve(&settings)?.0)
     }
 
-    /// Whether a log directory, written as in `log_dirs`, receives no new partitions (`cordoned.log.dirs`).
+    /// Whether a log directory receives no new partitions (`cordoned.log.dirs`).
     #[must_use]
     pub fn is_cordoned(&self, log_dir: &Path) -> bool {
-        self.cordoned_log_dirs.iter().any(|cordoned| cordoned == "*" || Path::new(cordoned) == log_dir)
+        self.cordoned_log_dirs.iter().any(|cordoned| cordoned == "*" || is_same_path(Path::new(cordoned), log_dir))
     }
 
     /// The value of any broker property, with or without a field. [`Value::Null`] if it has neither a value nor a

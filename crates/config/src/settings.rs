@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::founders::{FOUNDERS, entries};
 use crate::references::Providers;
+use crate::resolution::parse_voter;
 use crate::slips::slip_in_value;
 use crate::synonyms::names_of_setting;
 
@@ -124,6 +126,15 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
+/// The properties that a single node without a settings file sets to 1, so that groups and transactions can start.
+const ONE_FOR_A_SINGLE_NODE: [&str; 5] = [
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
+];
+
 /// Settings by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -138,7 +149,8 @@ pub struct Settings {
 
 impl Settings {
     /// The settings of a node without a settings file: broker and controller, with id 1, listening on `localhost:9092`,
-    /// with its data in `./data`, and one replica for internal topics instead of Kafka's three.
+    /// with its data in `./data`, and one replica for internal topics instead of Kafka's three, as long as it is
+    /// [alone](Self::drop_single_node_defaults_in_cluster).
     #[must_use]
     pub fn built_in() -> Self {
         let mut settings = Self::default();
@@ -148,15 +160,35 @@ impl Settings {
             ("controller.listener.names", "CONTROLLER"),
             ("listeners", "PLAINTEXT://localhost:9092"),
             ("log.dirs", "./data"),
-            ("offsets.topic.replication.factor", "1"),
-            ("transaction.state.log.replication.factor", "1"),
-            ("transaction.state.log.min.isr", "1"),
-            ("share.coordinator.state.topic.replication.factor", "1"),
-            ("share.coordinator.state.topic.min.isr", "1"),
         ] {
             settings.set(name, value, Origin::BuiltIn);
         }
+        for name in ONE_FOR_A_SINGLE_NODE {
+            settings.set(name, "1", Origin::BuiltIn);
+        }
         settings
+    }
+
+    /// Gives the internal topics Kafka's defaults again if this node is part of a larger cluster. To be called once all
+    /// sources are applied, and `node.id` is known.
+    pub fn drop_single_node_defaults_in_cluster(&mut self) {
+        if !self.is_single_node() {
+            let is_default = |name: &str, setting: &Setting| {
+                ONE_FOR_A_SINGLE_NODE.contains(&name) && setting.origin == Origin::BuiltIn
+            };
+            self.entries.retain(|name, setting| !is_default(name, setting));
+        }
+    }
+
+    /// Whether this node is broker and controller, and names no other controller.
+    fn is_single_node(&self) -> bool {
+        let list = |name: &str| entries(self.get(name).map_or("", |setting| &setting.value));
+        let has_both_roles = ["broker", "controller"].iter().all(|role| list("process.roles").any(|it| it == *role));
+        let node_id = list("node.id").chain(list("broker.id")).next().and_then(|id| id.parse().ok());
+        let mut voters = list("controller.quorum.voters").chain(list(FOUNDERS));
+        let is_only_voter = voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
+        // An address does not tell whose it is. A single one is usually that of a standalone controller itself.
+        has_both_roles && is_only_voter && list("controller.quorum.bootstrap.servers").count() <= 1
     }
 
     /// Sets a property and replaces what sources of a lower rank set under any name for the same setting: with

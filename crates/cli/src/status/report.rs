@@ -38,6 +38,11 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
         let line = format!("too few replicas or racks to survive the loss of one rack in {partitions}");
         let _ = writeln!(text, "{}", printable(&line));
     }
+    let unreplicated = Vec::from_iter(cluster.unreplicated_internal_topics());
+    if !unreplicated.is_empty() {
+        let _ = writeln!(text, "internal topics with only one replica: {}", unreplicated.join(", "));
+        text.push_str("  The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`.\n");
+    }
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in
         cluster.brokers.iter().filter_map(|broker| broker.state.as_ref().ok()).flat_map(|own| &own.groups)
@@ -416,6 +421,21 @@ no problems
         );
         let (text, is_healthy) = report(&two_sites(&[&[1, 2, 4, 5], &[1, 2, 4]]), &BTreeMap::new(), &[]);
         assert!(is_healthy && text.contains("survive the loss of one rack in 1 partition: orders-1\n"), "{text}");
+    }
+
+    #[test]
+    fn internal_topic_with_one_replica_is_named_among_three_brokers_without_a_failure() {
+        let alone = |topic: &str| PartitionHealth {
+            topic: topic.to_owned(),
+            replicas: vec![1],
+            min_isr: 1,
+            ..partition(0, Some(1), &[1])
+        };
+        let mut cluster = ClusterHealth { partitions: vec![alone("__consumer_offsets"), alone("orders")], ..healthy() };
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        assert!(is_healthy && text.contains("internal topics with only one replica: __consumer_offsets\n"), "{text}");
+        cluster.brokers.truncate(1);
+        assert!(!report(&cluster, &BTreeMap::new(), &[]).0.contains("internal topics"));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Decides what is wrong with a cluster, and says what to do. The console and `dohle status` share these findings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use dohle_balancer::Racks;
-use dohle_model::BrokerId;
+use dohle_model::{BrokerId, TopicName};
 use dohle_seams::reserve_bytes;
 
 use super::{
@@ -411,6 +411,18 @@ impl ClusterHealth {
     pub fn dependent_on_one_rack(&self) -> Option<AffectedPartitions> {
         let racks = racks(self.brokers.iter().map(|broker| &broker.node));
         self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks))
+    }
+
+    /// The internal topics with a partition that has one replica, if there are at least three brokers. The loss of one
+    /// broker then stops groups or transactions. An operator may have chosen that, so it is no finding.
+    #[must_use]
+    pub fn unreplicated_internal_topics(&self) -> BTreeSet<&str> {
+        if self.brokers.len() < 3 {
+            return BTreeSet::new();
+        }
+        let unreplicated = self.partitions.iter().filter(|partition| partition.replicas.len() == 1);
+        let topics: BTreeSet<&str> = unreplicated.map(|partition| partition.topic.as_str()).collect();
+        topics.into_iter().filter(|topic| TopicName::from(*topic).is_internal()).collect()
     }
 
     /// The partitions of each broker that has any.
