@@ -13,7 +13,7 @@ use dohle_protocol::records::metadata::mirror_record::CopyEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord};
 use dohle_security::Acl;
 
-use super::grants::foreign_topic;
+use super::grants::{foreign_topic, is_part_of_copy};
 use super::{Change, Mirror, invalid};
 use crate::access_changes::create_acls;
 use crate::config_changes::checked_records;
@@ -47,6 +47,8 @@ pub(super) fn change(
     }
     let mut records = match copy {
         MirrorCopy::Acl(acl) if value.is_some() => match foreign_topic(image, name, acl) {
+            // The topic keeps a right that it has. It is no copy, so the source has no further say about it.
+            Some(_) if is_part_of_copy(image, name, acl) => return add_acl(context, acl),
             Some(topic) => return Err(invalid(format!("It covers the topic {}, which is new here.", topic.name))),
             None => add_acl(context, acl)?,
         },

@@ -1,5 +1,7 @@
 //! Keeps the grants of a source away from the topics that are not part of its mirror. The mirror coordinator does the
 //! same in its next round, but only once the source answers.
+//!
+//! A grant stays as it is if its removal could open topics to everyone, or if its prefix has moved to this cluster.
 
 use std::collections::BTreeSet;
 
@@ -36,12 +38,33 @@ pub(super) fn foreign_topic<'a>(image: &'a Image, mirror: &str, acl: &'a Acl) ->
     granted_topics(image, acl).find(|topic| !belongs_to(image, topic, mirror))
 }
 
+/// Whether `acl` is for one topic, on which a wider ACL that the mirror has copied grants the same.
+pub(super) fn is_part_of_copy(image: &Image, mirror: &str, acl: &Acl) -> bool {
+    let is_wider_copy = |other: &Acl| {
+        let narrowed = Acl { pattern: PatternType::Literal, name: acl.name.clone(), ..other.clone() };
+        other != acl && narrowed == *acl && image.mirrors().has_copied(mirror, &MirrorCopy::Acl(other.clone()).key())
+    };
+    acl.name != "*" && image.acls().for_resource(ResourceType::Topic, &acl.name).any(is_wider_copy)
+}
+
+/// Whether a grant is for a prefix of which a topic was cut over. Its users create their further topics here.
+fn has_moved(image: &Image, mirror: &str, grant: &Acl) -> bool {
+    let is_stopped = |topic: &TopicImage| {
+        image.mirrors().topic(topic.id).is_some_and(|it| it.mirror_name == mirror && !it.state.follows_source())
+    };
+    grant.pattern == PatternType::Prefixed && granted_topics(image, grant).any(is_stopped)
+}
+
 /// Replaces each copied grant that would cover a new topic by one for each topic of its mirror. `creator` is the mirror
 /// to which the new topics belong, if any.
 ///
 /// # Errors
 /// POLICY_VIOLATION, with the remedy, if that takes too many records.
 pub(crate) fn narrow_grants(context: &Context<'_>, new_topics: &[&str], creator: Option<&str>) -> Change {
+    // A controller without an authorizer does not know the setting of the brokers.
+    if !context.config.denies_without_acls() {
+        return Ok(Vec::new());
+    }
     let image = context.image;
     let mut mirrors =
         image.mirrors().all().filter(|it| it.state.follows_source() && Some(&*it.name) != creator).peekable();
@@ -54,7 +77,8 @@ pub(crate) fn narrow_grants(context: &Context<'_>, new_topics: &[&str], creator:
     let mut records = Vec::new();
     for mirror in mirrors {
         let is_copied = |acl: &&Acl| image.mirrors().has_copied(&mirror.name, &MirrorCopy::Acl((*acl).clone()).key());
-        let copied: BTreeSet<&Acl> = grants.extract_if(.., is_copied).collect();
+        let copied = grants.extract_if(.., is_copied);
+        let copied: BTreeSet<&Acl> = copied.filter(|grant| !has_moved(image, &mirror.name, grant)).collect();
         if !copied.is_empty() && Mirror::parse(mirror.clone()).is_ok_and(|mirror| mirror.config.acls_enable) {
             records.extend(narrow(context, mirror, &copied)?);
         }

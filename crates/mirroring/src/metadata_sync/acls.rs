@@ -3,6 +3,9 @@
 //! The source must not decide who may use the other topics of this cluster. So an ACL for a prefix or for `*` is copied
 //! unchanged only if all those names belong to the mirror. Otherwise each mirror topic among them gets one of its own.
 //! A topic that no longer follows the source keeps the ACLs that it had.
+//!
+//! An ACL that is here already is narrowed only if that lets nobody in. So a denial stays as long as the source has it,
+//! and with `allow.everyone.if.no.acl.found` a grant does, too, because it keeps everyone else out.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +51,13 @@ struct Topics<'a> {
     stopped: BTreeSet<Names<'a>>,
     /// They never were part of the mirror.
     foreign: BTreeSet<Names<'a>>,
+}
+
+impl Topics<'_> {
+    /// Whether an ACL is for a prefix of which a topic was cut over. Its users create their further topics here.
+    fn has_moved(&self, acl: &Acl) -> bool {
+        acl.pattern == PatternType::Prefixed && Names::of(acl).includes_any(&self.stopped)
+    }
 }
 
 fn is_denial(acl: &Acl) -> bool {
@@ -226,10 +236,16 @@ impl Round<'_> {
         let takes_new_acls = |names: &Names<'a>| !is_mutual && !names.includes_any(&topics.detached);
         // A narrowed denial also has to cover the grants for topics that do not exist yet.
         let parts: BTreeSet<_> = own.iter().copied().filter(takes_new_acls).chain(topics.mirrored.clone()).collect();
+        let may_be_open = !self.target.config.denies_without_acls();
         for acl in source.iter().filter(is_for_topics) {
             let names = Names::of(acl);
             let fits = own.contains(&names) || (is_denial(acl) && names.has_prefix_in(&own));
-            let is_kept = present.contains(acl) && (fits || !copied.contains(acl));
+            let must_stay_whole = is_denial(acl) || may_be_open || topics.has_moved(acl);
+            let is_kept = present.contains(acl) && (fits || must_stay_whole || !copied.contains(acl));
+            if is_kept && copied.contains(acl) && names.includes_any(&topics.foreign) {
+                let copy = MirrorCopy::Acl(acl.clone());
+                self.findings.add(Note, format!("The {copy} also covers topics that were created here."));
+            }
             if is_kept || (fits && takes_new_acls(&names)) {
                 wanted.insert(acl.clone())?;
                 // Otherwise an original would outlast its removal in the other cluster. One for `*` stays, because
@@ -251,10 +267,30 @@ impl Round<'_> {
                 self.findings.add(Warning, message);
             }
         }
-        for acl in copied.iter().filter(is_for_topics).filter(|acl| present.contains(acl)) {
-            if !wanted.acls.contains(acl) {
-                Names::of(acl).select(&topics.detached).try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
-            }
+        self.want_parts_of_removed_acls(copied, topics, wanted)
+    }
+
+    /// Where a copied ACL goes, the topics that do not follow the source get one of their own if they depend on it.
+    fn want_parts_of_removed_acls<'a>(
+        &self,
+        copied: &'a BTreeSet<Acl>,
+        topics: &Topics<'a>,
+        wanted: &mut WantedAcls<'_>,
+    ) -> Result<(), String> {
+        let present = self.target.image.acls();
+        let is_removed = |acl: &Acl| copied.contains(acl) && !wanted.acls.contains(acl);
+        let removed: Vec<&Acl> =
+            copied.iter().filter(is_for_topics).filter(|acl| present.contains(acl) && is_removed(acl)).collect();
+        let mut opened = BTreeSet::new();
+        if !removed.is_empty() && !self.target.config.denies_without_acls() {
+            let loses_all_acls =
+                |topic: &&Names<'a>| present.for_resource(ResourceType::Topic, topic.start).all(is_removed);
+            opened.extend(topics.foreign.iter().filter(loses_all_acls).copied());
+        }
+        for acl in removed {
+            let foreign = if topics.has_moved(acl) { &topics.foreign } else { &opened };
+            let mut dependent = Names::of(acl).select(&topics.detached).chain(Names::of(acl).select(foreign));
+            dependent.try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
         }
         Ok(())
     }

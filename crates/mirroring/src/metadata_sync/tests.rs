@@ -143,7 +143,13 @@ impl Destination for Cluster {
 
 impl Cluster {
     fn new(configs: &[(&str, &str)]) -> Self {
+        Self::with(configs, false)
+    }
+
+    /// `is_open` is the value of `allow.everyone.if.no.acl.found`.
+    fn with(configs: &[(&str, &str)], is_open: bool) -> Self {
         let mut settings = Settings::built_in();
+        settings.set_override(&format!("allow.everyone.if.no.acl.found={is_open}")).unwrap();
         settings.set_override("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer").unwrap();
         settings.set_override("super.users=User:ANONYMOUS").unwrap();
         let config = Arc::new(ServerConfig::resolve(&settings).unwrap().0);
@@ -338,7 +344,7 @@ fn revocations_follow_while_an_acl_does_not_fit() {
 }
 
 #[test]
-fn new_topic_of_this_cluster_is_never_covered_by_a_copied_grant() {
+fn copied_grants_are_narrowed_for_a_new_topic_of_this_cluster() {
     let cluster = Cluster::new(&[]);
     let grants = ["allow bob read topic *", "allow eve read topic o~", "allow eve read topic own"];
     cluster.round(&source(&["a", "other"], &grants));
@@ -353,6 +359,47 @@ fn new_topic_of_this_cluster_is_never_covered_by_a_copied_grant() {
     cluster.assert_acls(&narrowed);
     cluster.settle(&source(&["a", "other"], &[]));
     cluster.assert_acls(&[]);
+}
+
+#[test]
+fn copied_denial_covers_a_new_topic_until_the_source_removes_it() {
+    let (cluster, acls) = (Cluster::new(&[]), ["deny eve read topic o~", "allow * read topic o~"]);
+    cluster.create_own_acl(acls[1]);
+    cluster.settle(&source(&["other"], &acls));
+    cluster.create_own_topic();
+    assert!(cluster.settle(&source(&["other"], &acls)).contains("also covers topics that were created here"));
+    cluster.assert_acls(&acls);
+    cluster.settle(&source(&["other"], &acls[1..]));
+    cluster.assert_acls(&acls[1..]);
+}
+
+#[test]
+fn new_topic_is_never_left_without_acls_where_that_opens_it() {
+    let (cluster, grants) = (Cluster::with(&[], true), ["allow bob read topic o~", "allow eve read topic *"]);
+    cluster.settle(&source(&["other"], &grants));
+    cluster.create_own_topic();
+    cluster.assert_acls(&grants);
+    cluster.settle(&source(&["other"], &grants));
+    cluster.assert_acls(&grants);
+    cluster.settle(&source(&["other"], &grants[..1]));
+    cluster.assert_acls(&grants[..1]);
+    cluster.settle(&source(&["other"], &["allow carl read topic o~"]));
+    cluster.assert_acls(&["allow bob read topic own", "allow carl read topic other"]);
+}
+
+#[test]
+fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
+    let (cluster, grants) = (Cluster::new(&[]), ["allow bob read topic o~", "allow eve read topic *"]);
+    cluster.settle(&source(&["a", "other"], &grants));
+    let topics = Some(vec![AlteredTopic { name: "other".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    cluster.create_own_topic();
+    let narrowed = [grants[0], "allow eve read topic a", "allow eve read topic other"];
+    cluster.assert_acls(&narrowed);
+    cluster.settle(&source(&["a", "other"], &grants));
+    cluster.assert_acls(&narrowed);
+    cluster.settle(&source(&["a", "other"], &[]));
+    cluster.assert_acls(&["allow bob read topic other", "allow bob read topic own", "allow eve read topic other"]);
 }
 
 #[test]
@@ -419,8 +466,13 @@ fn source_has_no_say_about_other_topics() {
     cluster.settle(&wide);
     cluster.assert_acls(&[&kept[..], &others[..2]].concat());
     cluster.create_own_topic();
-    assert!(cluster.settle(&wide).contains("only for the mirror's topics"));
-    cluster.assert_acls(&[&kept[..], &["deny eve read topic a", "deny eve read topic b~"]].concat());
+    cluster.settle(&wide);
+    cluster.assert_acls(&[&kept[..], &others[..1]].concat());
+
+    let later = Cluster::new(&[("topics.exclude", "b-secret"), ("groups.include", "g")]);
+    later.create_own_topic();
+    assert!(later.settle(&wide).contains("only for the mirror's topics"));
+    later.assert_acls(&[&kept[..], &["deny eve read topic a", "deny eve read topic b~"]].concat());
 
     let narrow = Cluster::new(&[("topics.include", "a.*")]);
     narrow.settle(&source(&["a", "b"], &["allow bob read topic *"]));
