@@ -45,7 +45,7 @@ fn follow(mut data: &[u8]) -> Arc<Image> {
             fetched(fetch_response::PartitionData { high_watermark: end_offset, records, ..Default::default() })
         };
         let version = if observer.question().api_key == ApiKey::Fetch { FETCH_VERSION } else { FETCH_SNAPSHOT_VERSION };
-        match observer.on_response(&ControllerResponse { body, version, metadata_offset: None }) {
+        match observer.on_response(&ControllerResponse { body, version, metadata_offset: None, is_repeated: false }) {
             Ok(Observation::Followed(Some((change, end)))) => {
                 assert!(Arc::ptr_eq(&change.from, &image) && change.to.metadata_offset() > image.metadata_offset());
                 assert_eq!(end.offset, change.to.metadata_offset());

@@ -11,7 +11,8 @@ use crate::consensus::replica::ReplicaKey;
 /// Why the controller did not answer, or the quorum did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
-    /// This replica does not lead the quorum, or no longer does. The requested change may have happened nevertheless.
+    /// This replica does not lead the quorum, or no longer does. The change of a client was not made. One that a node
+    /// has asked for itself may have been.
     #[error("this node is not the active controller")]
     NotController {
         /// The current leader, if known.
@@ -20,6 +21,12 @@ pub enum QuorumError {
     /// The answer did not arrive in time. The requested change may still happen.
     #[error("the controller did not answer in time")]
     TimedOut,
+    /// The controller has lost its leadership or its connection before the change was confirmed. Repeating it could
+    /// make it twice.
+    #[error(
+        "the active controller was lost before it confirmed the change, which may have been made: check before you repeat it"
+    )]
+    OutcomeUnknown,
     /// The controller's process cannot be reached, or did not answer as it should. The requested change may have
     /// happened nevertheless.
     #[error("cannot reach the controller: {0}")]
@@ -134,8 +141,8 @@ impl QuorumError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::NotController { .. } | Self::Stopped => ErrorCode::NotController,
-            // Clients try again after either.
-            Self::TimedOut | Self::Unreachable(_) => ErrorCode::RequestTimedOut,
+            // Clients try again after these.
+            Self::TimedOut | Self::OutcomeUnknown | Self::Unreachable(_) => ErrorCode::RequestTimedOut,
             Self::Refused(error) => *error,
             Self::EarlierRelease(_) => ErrorCode::UnsupportedVersion,
             Self::Failed(_)

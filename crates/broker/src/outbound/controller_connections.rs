@@ -96,6 +96,29 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
         )
 }
 
+/// Whether a second attempt could do more than the first one, or would hide what that has done without any error.
+fn must_not_be_repeated(api_key: ApiKey) -> bool {
+    matches!(api_key, ApiKey::DeleteTopics | ApiKey::DeleteAcls | ApiKey::CreateDelegationToken)
+}
+
+/// What has become of the earlier attempts to send a request.
+#[derive(Default)]
+struct Attempts {
+    /// Whether a controller may have carried out one of them without an answer.
+    has_unanswered: bool,
+}
+
+impl Attempts {
+    /// Notes an attempt that may have been carried out.
+    ///
+    /// # Errors
+    /// If no other one may follow.
+    fn note_unanswered(&mut self, call: &ControllerCall) -> Result<(), QuorumError> {
+        self.has_unanswered = true;
+        if must_not_be_repeated(call.api_key) { Err(QuorumError::OutcomeUnknown) } else { Ok(()) }
+    }
+}
+
 /// The `node.id` in the active controller's response to DescribeQuorum, or -1 if the response is an error.
 fn leader_id(answer: &ClientResponse) -> i32 {
     let response: DescribeQuorumResponse = answer.decode().unwrap_or_default();
@@ -383,7 +406,9 @@ impl ControllerConnections {
             };
             let has_kafka_taken_over = || self.location.borrow().is_kafkas;
             while !has_kafka_taken_over() {
-                let answered = self.send_to_active(&question, None, 0, Instant::now() + QUESTION_MAX).await;
+                let answered = self
+                    .send_to_active(&question, None, 0, Instant::now() + QUESTION_MAX, &mut Attempts::default())
+                    .await;
                 if answered.is_ok_and(is_another) {
                     return;
                 }
@@ -416,6 +441,7 @@ impl ControllerConnections {
         for_kafka: Option<&ControllerCall>,
         turn: usize,
         deadline: Instant,
+        attempts: &mut Attempts,
     ) -> Result<(ClientResponse, Route), QuorumError> {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
@@ -453,7 +479,12 @@ impl ControllerConnections {
             let sent = Instant::now();
             let question = route.question_before(call);
             let next = substitute.or(question.as_ref()).unwrap_or(call);
-            let Some(outcome) = self.call(&route, next, deadline).await else { continue };
+            let outcome = self.call(&route, next, deadline).await;
+            if question.is_none() && matches!(outcome, None | Some(Err(CallError::Closed(_) | CallError::Malformed(_))))
+            {
+                attempts.note_unanswered(call).inspect_err(|_| self.pool.close(&route.client))?;
+            }
+            let Some(outcome) = outcome else { continue };
             match outcome {
                 Ok(answer) => {
                     self.pool.on_response(&route.client);
@@ -509,17 +540,25 @@ impl ControllerConnections {
 impl ControllerLink for ControllerConnections {
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>> {
         Box::pin(async move {
-            let (ClientResponse { body, version, metadata_offset }, _) =
-                self.send_to_active(&call, None, 0, deadline).await?;
-            Ok(ControllerResponse { body, version, metadata_offset })
+            let mut attempts = Attempts::default();
+            match self.send_to_active(&call, None, 0, deadline, &mut attempts).await {
+                Ok((ClientResponse { body, version, metadata_offset }, _)) => {
+                    Ok(ControllerResponse { body, version, metadata_offset, is_repeated: attempts.has_unanswered })
+                }
+                Err(QuorumError::NotController { .. }) if attempts.has_unanswered && call.client.is_some() => {
+                    Err(QuorumError::OutcomeUnknown)
+                }
+                Err(error) => Err(error),
+            }
         })
     }
 
     fn send_either(&self, call: EitherCall, deadline: Instant) -> BoxFuture<'_, Result<EitherResponse, QuorumError>> {
         Box::pin(async move {
+            let mut attempts = Attempts::default();
             let (ClientResponse { body, version, metadata_offset }, route) =
-                self.send_to_active(&call.dohle, Some(&call.kafka), call.turn, deadline).await?;
-            let response = ControllerResponse { body, version, metadata_offset };
+                self.send_to_active(&call.dohle, Some(&call.kafka), call.turn, deadline, &mut attempts).await?;
+            let response = ControllerResponse { body, version, metadata_offset, is_repeated: attempts.has_unanswered };
             Ok(match route.client.is_kafkas_controller() {
                 true => EitherResponse::Kafka { address: route.address, response },
                 false => EitherResponse::Dohle(response),

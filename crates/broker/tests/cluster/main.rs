@@ -61,6 +61,7 @@ mod topics;
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
 mod transactional;
 mod transactions;
+mod unconfirmed_changes;
 mod withdrawn_replicas;
 mod workload;
 mod world;

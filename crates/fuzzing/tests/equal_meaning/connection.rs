@@ -35,7 +35,12 @@ impl Connection {
     pub(crate) fn call(&mut self, call: &ControllerCall) -> Result<ControllerResponse> {
         let api = self.versions.api_keys.iter().find(|api| api.api_key == call.api_key.code());
         let version = api.with_context(|| format!("the controller lacks {call:?}"))?.max_version.min(call.versions.max);
-        Ok(ControllerResponse { body: self.exchange(call, version)?, version, metadata_offset: None })
+        Ok(ControllerResponse {
+            body: self.exchange(call, version)?,
+            version,
+            metadata_offset: None,
+            is_repeated: false,
+        })
     }
 
     /// Kafka may refuse the request: only what it writes to its log matters.

@@ -68,6 +68,9 @@ pub enum VoterChangeError {
     /// The consensus library has refused the change with this message, usually because this replica does not lead.
     #[error("{0}")]
     NotCommitted(String),
+    /// The leadership has ended with the change in the log. Another leader may complete it.
+    #[error("the leader has changed before the change of the voters was confirmed, which may still take effect")]
+    Unconfirmed,
     /// The time is up. The change may still happen.
     #[error("the change of the voters did not complete in time")]
     TimedOut,
@@ -89,7 +92,7 @@ impl VoterChangeError {
             Self::OtherLeaderEpoch { requested, current } if requested < current => ErrorCode::FencedLeaderEpoch,
             Self::OtherLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
             Self::NotCommitted(_) => ErrorCode::NotLeaderOrFollower,
-            Self::TimedOut => ErrorCode::RequestTimedOut,
+            Self::Unconfirmed | Self::TimedOut => ErrorCode::RequestTimedOut,
         }
     }
 }

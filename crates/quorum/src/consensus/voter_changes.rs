@@ -15,7 +15,7 @@ use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::{Randomness, RandomnessExt};
 use futures_util::future::BoxFuture;
 use openraft::ChangeMembers;
-use openraft::errors::ForwardReason;
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -306,7 +306,7 @@ impl VoterChanges {
             // refused the second step for a moment.
             while let Some(voters) = self.metrics.unfinished_voters().filter(|voters| is_aimed_at(&change, voters)) {
                 if self.metrics.other_leader().is_some() {
-                    break;
+                    return Err(VoterChangeError::Unconfirmed);
                 }
                 if self.propose(ChangeMembers::ReplaceAllVoters(voters)).await.is_ok() {
                     return Ok(());
@@ -323,6 +323,9 @@ impl VoterChanges {
             let seed = self.randomness.below(u64::MAX);
             let changing = SeededRuntime::scope(seed, self.raft.change_membership(change.clone(), true));
             let Err(error) = changing.await else { return Ok(()) };
+            if matches!(error, RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) {
+                return Err(VoterChangeError::Unconfirmed);
+            }
             // The library's own lease is fixed, and at a distance it expires between two heartbeats.
             let is_late = error.forward_to_leader().is_some_and(|it| it.reason == ForwardReason::LeaseExpired);
             if !is_late || !self.metrics.leads() {

@@ -9,6 +9,7 @@ use dohle_controller::{Controller, ControllerSettings};
 use dohle_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use dohle_protocol::records::metadata::MetadataRecord;
 use dohle_seams::Offload;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -24,7 +25,7 @@ use crate::consensus::new_cluster::lower_to_supported;
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::types::{Raft, Types};
 use crate::consensus::voter_changes::VoterChanges;
-use crate::controller::operation::{Operation, OperationError, ResponseCallback};
+use crate::controller::operation::{EntryOutcome, Operation, OperationError, ResponseCallback};
 use crate::following::subscription::Publications;
 use crate::long_work::{is_large, offload_if};
 
@@ -201,7 +202,7 @@ impl ControllerActor {
         .await;
         let committed = self.carry_out(term, controller.take_records()).await;
         for answer in answers {
-            answer(committed);
+            answer(committed.clone());
         }
         committed.is_ok().then_some(controller)
     }
@@ -274,32 +275,39 @@ impl ControllerActor {
             if written.is_err() {
                 return Err(OperationError::Stopped);
             }
-            tokio::pin!(completed);
-            let result = loop {
+            let outcome = async move {
+                match completed.await {
+                    Ok(Ok(response)) if response.data == ApplyResult::Replayed => EntryOutcome::Committed,
+                    Ok(Err(ClientWriteError::LogEntryDiscarded(_))) | Err(_) => EntryOutcome::Unknown,
+                    Ok(_) => EntryOutcome::Rejected,
+                }
+            };
+            let mut entry = outcome.boxed().shared();
+            let unconfirmed = OperationError::Unconfirmed(entry.clone());
+            let outcome = loop {
                 tokio::select! {
                     biased;
-                    result = &mut completed => break result,
+                    outcome = &mut entry => break outcome,
                     changed = self.server_metrics.changed() => {
                         if changed.is_err() {
-                            return Err(OperationError::Stopped);
+                            return Err(unconfirmed);
                         }
                     }
                     () = sleep(MAJORITY_CHECK), if !self.metrics.is_alone() => {}
                 }
                 if self.leading() != Some(term) {
-                    return Err(self.not_controller());
+                    return Err(unconfirmed);
                 }
             };
-            match result {
-                Ok(Ok(response)) if response.data == ApplyResult::Replayed => {
+            match outcome {
+                EntryOutcome::Committed => {
                     self.metrics.decisions.committed(&before, &batch.records, proposed.elapsed());
                     return Ok(());
                 }
-                // Rejected before it became an entry, because the quorum has not confirmed yet
-                // that this replica still leads.
-                Ok(Err(ClientWriteError::ForwardToLeader(_))) if self.leading() == Some(term) => sleep(RETRY).await,
-                Ok(_) => return Err(self.not_controller()),
-                Err(_) => return Err(OperationError::Stopped),
+                // The quorum has not confirmed yet that this replica still leads.
+                EntryOutcome::Rejected if self.leading() == Some(term) => sleep(RETRY).await,
+                EntryOutcome::Rejected => return Err(self.not_controller()),
+                EntryOutcome::Unknown => return Err(unconfirmed),
             }
         }
     }

@@ -22,7 +22,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::consensus::quorum_state::{Metrics, QuorumState, ReplicaStatus};
 use crate::consensus::replica::Endpoints;
 use crate::consensus::voter_changes::{VoterChanges, VoterRequest};
-use crate::controller::operation::{ControllerRequest, Decide, Operation, ResponseTimeout};
+use crate::controller::operation::{
+    ControllerRequest, Decide, EntryOutcome, Operation, Reply as OperationReply, ResponseTimeout,
+};
 use crate::error::QuorumError;
 use crate::following::subscription::{MetadataProvenance, OwnFounding, Publications};
 use crate::kraft::observer::KafkaQuorumView;
@@ -101,6 +103,8 @@ pub struct ControllerResponse {
     /// The offset in the metadata that includes everything that the response reveals or promises. `None` if the
     /// controller's release does not tell.
     pub metadata_offset: Option<i64>,
+    /// Whether an earlier attempt got no answer, and may have been carried out.
+    pub is_repeated: bool,
 }
 
 /// Which program a controller is. A controller whose response to ApiVersions lists Fetch is Apache Kafka's.
@@ -142,7 +146,8 @@ pub trait ControllerLink: Send + Sync + Debug {
     /// Sends a request to the active controller, and returns its response.
     ///
     /// # Errors
-    /// [`QuorumError::TimedOut`] or [`QuorumError::Unreachable`]. The request may have been carried out in both cases.
+    /// After [`QuorumError::TimedOut`], [`QuorumError::OutcomeUnknown`] and [`QuorumError::Unreachable`], the request
+    /// may have been carried out.
     fn send(&self, call: ControllerCall, deadline: Instant) -> BoxFuture<'_, Result<ControllerResponse, QuorumError>>;
 
     /// Like [`send`](Self::send), but returns the first response of a controller of Apache Kafka as it is. The caller
@@ -207,9 +212,18 @@ async fn send_for<Q: Request>(
     deadline: Instant,
 ) -> Result<CommittedResponse<Q::Response>, QuorumError> {
     let call = ControllerCall::new(request.clone(), client);
-    let ControllerResponse { body, version, metadata_offset } = link.send(call, deadline).await?;
+    let is_for_client = call.client.is_some();
+    let ControllerResponse { body, version, metadata_offset, is_repeated } = link.send(call, deadline).await?;
     let malformed = |error| QuorumError::Unreachable(format!("malformed response from the controller: {error}"));
     let response = Q::Response::decode(&mut Reader::new(&body), version).map_err(malformed)?;
+    if is_repeated && is_for_client {
+        // An error such as TOPIC_ALREADY_EXISTS may only show that the first attempt has succeeded.
+        let mut has_error = false;
+        response.visit_errors(&mut |code| has_error |= code != ErrorCode::None.code());
+        if has_error {
+            return Err(QuorumError::OutcomeUnknown);
+        }
+    }
     Ok(CommittedResponse { response, metadata_offset })
 }
 
@@ -360,7 +374,7 @@ impl ControllerHandle {
     /// if that is in this process.
     ///
     /// # Errors
-    /// See [`ask`](Self::ask).
+    /// Those of [`ask`](Self::ask), and [`QuorumError::OutcomeUnknown`].
     pub async fn forward<Q: ControllerRequest>(
         &self,
         request: Q,
@@ -692,12 +706,25 @@ async fn submit<Q: ControllerRequest>(
     decide: impl Decide<Q>,
     deadline: Instant,
 ) -> Result<Q::Response, QuorumError> {
+    let is_for_client = matches!(requester, Requester::Client { .. });
     let asked = async {
         loop {
             let (reply, answer) = oneshot::channel();
             let operation = Operation::new(request.clone(), requester.clone(), decide.clone(), deadline, reply);
             mailbox.send(operation).await.map_err(|_| QuorumError::Stopped)?;
-            let response = answer.await.map_err(|_| QuorumError::Stopped)??;
+            let response = match answer.await {
+                Ok(OperationReply::Final(answer)) => answer?,
+                // A client that is told NOT_CONTROLLER asks again, and its change would be made twice.
+                Ok(OperationReply::Unconfirmed(response, entry)) if is_for_client => match entry.await {
+                    EntryOutcome::Committed => response,
+                    EntryOutcome::Rejected => return Err(QuorumError::NotController { leader: None }),
+                    EntryOutcome::Unknown => return Err(QuorumError::OutcomeUnknown),
+                },
+                Err(_) if is_for_client => return Err(QuorumError::OutcomeUnknown),
+                // The requests of nodes can be repeated, and must find the next controller quickly.
+                Ok(OperationReply::Unconfirmed(..)) => return Err(QuorumError::NotController { leader: None }),
+                Err(_) => return Err(QuorumError::Stopped),
+            };
             // The response says what the request has waited for, which a timeout would not.
             if !Q::is_postponed(&response) || Instant::now() + 2 * POSTPONED_PAUSE >= deadline {
                 return Ok(response);

@@ -17,6 +17,7 @@ use dohle_protocol::messages::{
     RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, UnregisterBrokerRequest,
     UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
 };
+use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -219,11 +220,35 @@ impl ControllerRequest for UpdateMirrorRequest {
     }
 }
 
+/// What has become of a proposed entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EntryOutcome {
+    Committed,
+    /// It never was in the log, or was ignored there.
+    Rejected,
+    /// This replica has stopped or has discarded it, but another one may commit it.
+    Unknown,
+}
+
+/// Resolves once this replica has learned all that it can about an entry.
+pub(crate) type PendingEntry = Shared<BoxFuture<'static, EntryOutcome>>;
+
 /// Why an operation was not carried out, or may not have been.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum OperationError {
-    NotController { leader: Option<i32> },
+    NotController {
+        leader: Option<i32>,
+    },
     Stopped,
+    /// Its records were proposed, and the leadership has ended before they were committed.
+    Unconfirmed(PendingEntry),
+}
+
+/// The controller's answer to a request.
+pub(crate) enum Reply<R> {
+    Final(Result<R, QuorumError>),
+    /// The response holds if the entry is committed.
+    Unconfirmed(R, PendingEntry),
 }
 
 impl From<OperationError> for QuorumError {
@@ -231,6 +256,7 @@ impl From<OperationError> for QuorumError {
         match failure {
             OperationError::NotController { leader } => Self::NotController { leader },
             OperationError::Stopped => Self::Stopped,
+            OperationError::Unconfirmed(_) => Self::OutcomeUnknown,
         }
     }
 }
@@ -247,7 +273,7 @@ impl Operation {
         requester: Requester,
         decide: impl Decide<Q>,
         deadline: Instant,
-        reply: oneshot::Sender<Result<Q::Response, QuorumError>>,
+        reply: oneshot::Sender<Reply<Q::Response>>,
     ) -> Self {
         Self(Box::new(RequestOperation { request, requester, decide, deadline, reply }))
     }
@@ -283,7 +309,7 @@ struct RequestOperation<Q: ControllerRequest, D> {
     requester: Requester,
     decide: D,
     deadline: Instant,
-    reply: oneshot::Sender<Result<Q::Response, QuorumError>>,
+    reply: oneshot::Sender<Reply<Q::Response>>,
 }
 
 // Responses are dropped if the caller has stopped waiting.
@@ -291,14 +317,20 @@ impl<Q: ControllerRequest, D: Decide<Q>> PendingOperation for RequestOperation<Q
     fn decide(self: Box<Self>, controller: &mut Controller, now: Duration) -> ResponseCallback {
         let Self { request, requester, decide, deadline, reply } = *self;
         if !Q::IS_DECIDED_LATE && deadline <= Instant::now() {
-            return Box::new(move |_| drop(reply.send(Err(QuorumError::TimedOut))));
+            return Box::new(move |_| drop(reply.send(Reply::Final(Err(QuorumError::TimedOut)))));
         }
         let response = decide(&request, controller, &requester, now);
-        Box::new(move |committed| drop(reply.send(committed.map(|()| response).map_err(QuorumError::from))))
+        Box::new(move |committed| {
+            drop(reply.send(match committed {
+                Ok(()) => Reply::Final(Ok(response)),
+                Err(OperationError::Unconfirmed(entry)) => Reply::Unconfirmed(response, entry),
+                Err(failure) => Reply::Final(Err(failure.into())),
+            }));
+        })
     }
 
     fn refuse(self: Box<Self>, failure: OperationError) {
-        drop(self.reply.send(Err(failure.into())));
+        drop(self.reply.send(Reply::Final(Err(failure.into()))));
     }
 }
 

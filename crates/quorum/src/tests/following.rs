@@ -64,7 +64,7 @@ impl ControllerLink for Link {
                 }
             };
             let body = timeout_at(deadline, answer).await.map_err(|_| QuorumError::TimedOut)??;
-            Ok(ControllerResponse { body, version, metadata_offset: None })
+            Ok(ControllerResponse { body, version, metadata_offset: None, is_repeated: false })
         })
     }
 }

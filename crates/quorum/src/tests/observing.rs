@@ -225,7 +225,7 @@ impl Link {
             *denials += 1;
             let (error_code, version) = (ErrorCode::ClusterAuthorizationFailed.code(), self.fetch_version);
             let body = encode(&FetchResponse { error_code, ..Default::default() }, version);
-            let response = ControllerResponse { body, version, metadata_offset: None };
+            let response = ControllerResponse { body, version, metadata_offset: None, is_repeated: false };
             return EitherResponse::Kafka { address: (String::new(), FIRST_PORT + voter), response };
         }
         let deposed = controllers.deposed.as_ref().filter(|deposed| deposed.id == i32::from(voter));
@@ -236,7 +236,12 @@ impl Link {
             let version = call.dohle.versions.max;
             let request = FollowMetadataRequest::decode(&mut Reader::new(&call.dohle.body(version)), version).unwrap();
             let body = encode(&controllers.follow(&request), version);
-            return EitherResponse::Dohle(ControllerResponse { body, version, metadata_offset: None });
+            return EitherResponse::Dohle(ControllerResponse {
+                body,
+                version,
+                metadata_offset: None,
+                is_repeated: false,
+            });
         }
         let answers_as = if controllers.has_resigned { -1 } else { voter.into() };
         let size_bytes = 40 + usize::try_from(self.random.below(600)).unwrap();
@@ -253,7 +258,7 @@ impl Link {
             }
             other => panic!("{other:?} was meant for Kafka"),
         };
-        let response = ControllerResponse { body, version, metadata_offset: None };
+        let response = ControllerResponse { body, version, metadata_offset: None, is_repeated: false };
         EitherResponse::Kafka { address: (String::new(), FIRST_PORT + voter), response }
     }
 

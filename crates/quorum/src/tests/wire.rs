@@ -203,7 +203,7 @@ impl ControllerLink for Line {
                 other => panic!("{other:?}"),
             };
             self.wire.pass(port, self.from, deadline).await;
-            Ok(ControllerResponse { body: answer, version, metadata_offset: None })
+            Ok(ControllerResponse { body: answer, version, metadata_offset: None, is_repeated: false })
         };
         Box::pin(async move { timeout_at(deadline, sent).await.map_err(|_| QuorumError::TimedOut)? })
     }
