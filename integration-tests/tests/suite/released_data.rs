@@ -64,8 +64,10 @@ struct Partition {
 
 /// The ports in the settings of the archives.
 const PORTS: [u16; 8] = [19092, 19093, 19100, 19101, 19200, 19201, 19300, 19301];
-/// The archives get older, so nothing in them may expire, except for their open transaction.
-const SETTINGS: &str = "log.retention.ms=-1\noffsets.retention.minutes=5256000
+/// The archives get older, so nothing in them may expire, except for their open transaction. Some topics have a
+/// retention of their own, so it is never checked.
+const SETTINGS: &str = "log.retention.ms=-1\nlog.initial.task.delay.ms=86400000
+offsets.retention.minutes=5256000
 transaction.abort.timed.out.transaction.cleanup.interval.ms=200\nmonitoring.listener=
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL:SASL_PLAINTEXT
 sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512";
