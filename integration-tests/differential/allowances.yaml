@@ -93,11 +93,6 @@ deviations:
       - { api: WriteTxnMarkers, field: Markers.Topics.Partitions.ErrorCode, dohle: "-1" }
       - { api: Produce, field: ErrorCode, case: transactional without a producer, kafka: "53", dohle: "87" }
       - { api: Produce, field: LogStartOffset, case: transactional without a producer }
-  - reason: a batch that may have overtaken its producer's first one gets a transient error, and Kafka's answer when it is retried
-    places:
-      - { api: Produce, field: ErrorCode, case: "mistakes, request 13", kafka: "45", dohle: "6" }
-      - { api: Produce, field: LogStartOffset, case: "mistakes, request 13", dohle: "-1" }
-      - { api: Produce, field: NodeEndpoints, case: "mistakes, request 13", kafka: (missing) }
   - reason: Kafka never answers some requests that are empty or name something twice
     places:
       - { api: Produce, field: (outcome), case: Records=null }

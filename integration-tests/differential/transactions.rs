@@ -226,8 +226,6 @@ fn mistakes(number: usize, versions: Versions) -> Case {
     script.versions.add = added;
     script.add_partition(7);
     script.add_partition(0);
-    // Only the retry shows that this batch has not overtaken the refused one.
-    script.produce(0, 5);
     script.produce(0, 5);
     script.produce(0, 0);
     script.end(true);

@@ -175,12 +175,6 @@ impl PartitionLog {
         Some(Err(error.into()))
     }
 
-    /// Whether the log knows the producer of a batch. It accepts any sequence from one that it does not know.
-    #[must_use]
-    pub fn knows_producer_of(&self, header: &BatchHeader) -> bool {
-        self.producers.knows_producer_of(header)
-    }
-
     /// Whether the producer of a batch is known to have written all sequences before it.
     #[must_use]
     pub fn has_predecessor_of(&self, header: &BatchHeader) -> bool {

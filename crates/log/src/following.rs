@@ -17,6 +17,7 @@ use crate::producer_state::ProducerStates;
 use crate::remote::START_FILE;
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
 use crate::sequence_repair;
+use crate::truncated_records::TruncationKeeper;
 
 /// Why batches from a leader could not be appended. The batches before the rejected one are in the log.
 #[derive(Debug, thiserror::Error)]
@@ -223,6 +224,18 @@ impl PartitionLog {
         self.reader.log_start_offset.store(offset.0, Ordering::Release);
         self.reader.log_end_offset.store(offset.0, Ordering::Release);
         Ok(())
+    }
+
+    /// Like [`Self::restart_at`], and hands the segments that still had readable records to `keeper`. Copies nothing.
+    ///
+    /// # Errors
+    /// Those of [`Self::restart_at`].
+    pub fn restart_and_keep(&mut self, offset: Offset, now_ms: i64, keeper: &mut TruncationKeeper) -> io::Result<()> {
+        let segments = self.reader.segments.load_full();
+        let start = self.reader.log_start_offset();
+        // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
+        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > start))?;
+        self.restart_at(offset, now_ms)
     }
 
     /// Deletes the files of all records, epochs and producers.

@@ -31,7 +31,7 @@ pub fn batch_headers(mut records: &[u8]) -> impl Iterator<Item = BatchHeader> {
     })
 }
 
-/// Whether compaction has removed any record between `fetch_offset` and the end of the fetched `records`.
+/// Whether any record is missing between `fetch_offset` and the end of the fetched `records`.
 #[must_use]
 pub fn has_gap(records: &[u8], fetch_offset: Offset) -> bool {
     let mut expected = fetch_offset;
@@ -39,6 +39,50 @@ pub fn has_gap(records: &[u8], fetch_offset: Offset) -> bool {
         let next = Offset(header.last_offset().saturating_add(1));
         follows_gap(&header, std::mem::replace(&mut expected, next))
     })
+}
+
+/// Whether the fetched `records` prove that their log was compacted. A gap between batches does not: a lost segment
+/// leaves one, too.
+#[must_use]
+pub fn shows_compaction(records: &[u8]) -> bool {
+    batch_headers(records)
+        .any(|header| header.record_count <= header.last_offset_delta || header.delete_horizon_ms().is_some())
+}
+
+/// A fetched batch behind a gap whose offset nothing confirms. No checksum covers that field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DoubtfulBatch {
+    /// Its position in the fetched records, in bytes.
+    pub position: usize,
+    /// The offset that it would have without a gap.
+    pub expected_offset: Offset,
+    /// The offset of its last record, according to its header.
+    pub last_offset: Offset,
+    /// Whether the next batch begins at or before that offset, so that one of the two is damaged. Otherwise, it is the
+    /// last batch.
+    pub is_contradicted: bool,
+}
+
+/// Returns the first batch that begins behind a gap, and is not followed by one with a later offset.
+#[must_use]
+pub fn find_doubtful_batch(records: &[u8], fetch_offset: Offset) -> Option<DoubtfulBatch> {
+    let mut doubtful: Option<DoubtfulBatch> = None;
+    let mut position = 0;
+    let mut expected_offset = fetch_offset;
+    for header in batch_headers(records) {
+        if let Some(previous) = doubtful
+            && header.base_offset <= previous.last_offset.0
+        {
+            return Some(DoubtfulBatch { is_contradicted: true, ..previous });
+        }
+        let last_offset = Offset(header.last_offset());
+        let is_behind_gap = header.base_offset > expected_offset.0;
+        doubtful =
+            is_behind_gap.then_some(DoubtfulBatch { position, expected_offset, last_offset, is_contradicted: false });
+        position += header.size_bytes();
+        expected_offset = Offset(last_offset.0.saturating_add(1));
+    }
+    doubtful
 }
 
 /// A recovered segment that ends with a valid batch, but before the next segment begins.

@@ -56,7 +56,7 @@ pub use compaction::{CheckDone, CompactedSegment, Compaction, CompactionError, L
 pub use error::{AppendError, LogError, ReadError};
 pub use flush::{FlushResult, FlushWork};
 pub use following::FollowError;
-pub use gaps::{batch_headers, has_gap};
+pub use gaps::{DoubtfulBatch, batch_headers, find_doubtful_batch, has_gap, shows_compaction};
 pub use key_offsets::KeyMemory;
 pub use log_copy::{CopyError, CopyProgress, CopySource, LogCopy};
 pub use log_directory::{LogDirectory, LogDirectoryError, MetaProperties, SuffixedFolder, is_partition_folder};

@@ -40,8 +40,6 @@ pub enum ProducerStateError {
         sent: i32,
         /// The last appended sequence, or -1 if there is none in this epoch.
         last: i32,
-        /// The offset of its last batch in any epoch, if one is known.
-        last_offset: Option<Offset>,
     },
     /// The batch belongs to no open transaction, or to none although the producer has one.
     #[error("a batch of producer {0} does not match its transaction")]
@@ -216,11 +214,6 @@ impl ProducerStates {
         last.is_some_and(|last| !precedes(last.last_sequence.wrapping_add(1), header.base_sequence))
     }
 
-    /// Whether the producer of a batch has any state, in whichever epoch.
-    pub(crate) fn knows_producer_of(&self, header: &BatchHeader) -> bool {
-        self.producers.contains_key(&ProducerId(header.producer_id))
-    }
-
     fn in_epoch_of(&self, header: &BatchHeader) -> Option<&ProducerEntry> {
         let entry = self.producers.get(&ProducerId(header.producer_id))?;
         (entry.epoch == ProducerEpoch(header.producer_epoch)).then_some(entry)
@@ -251,8 +244,7 @@ impl ProducerStates {
             (last, if last == i32::MAX { 0 } else { last + 1 })
         };
         if first >= 0 && first != expected {
-            let last_offset = self.last_offset(producer_id);
-            return Err(ProducerStateError::OutOfOrder { producer_id, sent: first, last, last_offset });
+            return Err(ProducerStateError::OutOfOrder { producer_id, sent: first, last });
         }
         if entry.transaction_start.is_some() && !header.is_transactional() {
             return Err(ProducerStateError::TransactionState(producer_id));
@@ -420,11 +412,6 @@ impl ProducerStates {
         entry.is_some_and(|entry| {
             entry.transaction_start.is_some() && entry.epoch == ProducerEpoch(header.producer_epoch)
         })
-    }
-
-    /// The offset of a producer's last batch, if one is known.
-    pub(crate) fn last_offset(&self, producer_id: ProducerId) -> Option<Offset> {
-        self.producers.get(&producer_id)?.last().map(|batch| batch.last_offset)
     }
 
     /// Whether nothing is known of a producer's batches.

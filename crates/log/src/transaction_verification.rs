@@ -96,8 +96,7 @@ impl VerificationStates {
                 || (sent > 0 && verification.bumps_epochs && producers.is_new(header))
         };
         if sent >= 0 && verification.is_some_and(skips) {
-            let last_offset = producers.last_offset(producer_id);
-            return Err(ProducerStateError::OutOfOrder { producer_id, sent, last: -1, last_offset });
+            return Err(ProducerStateError::OutOfOrder { producer_id, sent, last: -1 });
         }
         Ok(())
     }

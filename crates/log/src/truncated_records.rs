@@ -1,12 +1,13 @@
 //! Keeps the records that a follower truncates because its leader lacks them. After an unclean election, they may be
-//! the last copy. Segments that expire by limits which may be stale are kept in the same way.
+//! the last copy. A log that a follower gives up as a whole is kept in the same way, and so are segments that expire by
+//! limits which may be stale.
 //!
 //! Each truncation gets a folder with plain segments beside the partition's. Apache Kafka and earlier releases accept
 //! only their own suffixes there, so it is named like that of a stray partition. Its unique part tells it apart:
 //! the mark of its cause, twelve hexadecimal digits with the time in milliseconds since 1970, and twelve random ones.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_model::{Offset, TopicPartition};
@@ -26,6 +27,8 @@ const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
 /// Why records have left a log. Those of the first cause are less likely to be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TruncationCause {
+    /// The follower has replaced its whole log, because its leader has compacted or deleted records that it lacked.
+    Replacement,
     /// They were beyond the topic's retention.
     Retention,
     /// The leader lacks them.
@@ -33,8 +36,17 @@ pub enum TruncationCause {
 }
 
 impl TruncationCause {
+    const ALL: [Self; 3] = [Self::Replacement, Self::Retention, Self::Divergence];
+
+    /// The unique part of a folder's name.
+    fn unique_name(self, now_ms: i64, random: u64) -> String {
+        let (time, random) = (now_ms.unsigned_abs() & DIGITS_MASK, random & DIGITS_MASK);
+        format!("{}{time:0DIGITS$x}{random:0DIGITS$x}", self.mark())
+    }
+
     fn mark(self) -> &'static str {
         match self {
+            Self::Replacement => "00000002",
             Self::Retention => "00000001",
             Self::Divergence => "00000000",
         }
@@ -85,10 +97,28 @@ impl LogDirectory {
         random: u64,
         room_bytes: u64,
     ) -> TruncationKeeper {
-        let (time, random) = (now_ms.unsigned_abs() & DIGITS_MASK, random & DIGITS_MASK);
-        let path = self.suffixed_path(of, &format!("{}{time:0DIGITS$x}{random:0DIGITS$x}", cause.mark()), STRAY);
+        let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
         let kept = KeptTruncation { path, kept_bytes: 0, discarded_bytes: 0 };
         TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes, kept }
+    }
+
+    /// Renames the folder of a log whose new copy is about to take its place. Nothing deletes it before
+    /// [`Self::keep_replaced`], so a crash in between loses neither of the two. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn set_aside_for_replacement(&self, of: &TopicPartition, now_ms: i64, random: u64) -> io::Result<PathBuf> {
+        self.set_aside(of, &TruncationCause::Replacement.unique_name(now_ms, random), STRAY)
+    }
+
+    /// Makes the `folder` of a replaced log one of truncated records. Returns their size in bytes. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error. The folder may then stay a stray partition.
+    pub fn keep_replaced(&self, folder: &Path) -> io::Result<u64> {
+        self.disk.remove_file(&folder.join(partition_metadata::FILE_NAME))?;
+        self.disk.sync_directory(folder)?;
+        segment_bytes_in(&*self.disk, folder)
     }
 
     /// Lists the folders with truncated records by their cause, and then beginning with the oldest. Blocks.
@@ -98,7 +128,7 @@ impl LogDirectory {
     pub fn truncated_folders(&self) -> io::Result<Vec<TruncatedFolder>> {
         let mut found = Vec::new();
         for folder in self.folders_with_suffix(STRAY)? {
-            let marked = [TruncationCause::Retention, TruncationCause::Divergence].into_iter().find_map(|cause| {
+            let marked = TruncationCause::ALL.into_iter().find_map(|cause| {
                 let rest = folder.unique.strip_prefix(cause.mark())?;
                 Some((cause, i64::from_str_radix(&rest[..DIGITS], 16).ok()?))
             });

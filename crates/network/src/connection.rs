@@ -2,7 +2,7 @@
 
 use std::any::{Any, TypeId};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use dohle_protocol::ApiKey;
@@ -27,8 +27,6 @@ pub struct Connection {
     waiting_frames: OnceLock<watch::Sender<u64>>,
     follows_records: AtomicBool,
     has_carried_records: AtomicBool,
-    /// See [`Connection::replace_producer_id`].
-    producer_id: AtomicI64,
     /// One value of each type. There are few.
     kept: Mutex<Vec<(TypeId, Box<dyn Any + Send>)>>,
     /// The unread responses of all connections, if the memory of the node is limited.
@@ -48,7 +46,6 @@ impl Connection {
             waiting_frames: OnceLock::new(),
             follows_records: AtomicBool::new(false),
             has_carried_records: AtomicBool::new(false),
-            producer_id: AtomicI64::new(-1),
             kept: Mutex::default(),
             unsent: None,
         }
@@ -121,11 +118,6 @@ impl Connection {
     #[must_use]
     pub fn has_carried_records(&self) -> bool {
         self.has_carried_records.load(Ordering::Relaxed)
-    }
-
-    /// Stores the producer id of a Produce request, and returns that of the last one that had any, or -1.
-    pub fn replace_producer_id(&self, producer_id: i64) -> i64 {
-        self.producer_id.swap(producer_id, Ordering::Relaxed)
     }
 
     /// Reports that the first stage of a request has ended.

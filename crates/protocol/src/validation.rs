@@ -53,8 +53,6 @@ pub struct ValidatedBatch {
     pub log_append_time_ms: i64,
     /// The condition for a batch of a transaction, or for a marker.
     pub transaction: TransactionCheck,
-    /// Whether its producer has sent an earlier request on the same connection, whose result it may not know yet.
-    pub follows_request: bool,
 }
 
 impl ValidatedBatch {
@@ -64,7 +62,7 @@ impl ValidatedBatch {
     /// If `bytes` do not start with a valid header.
     pub fn own(bytes: Bytes, transaction: TransactionCheck) -> Result<Self, BatchError> {
         let header = BatchHeader::decode(&bytes)?;
-        Ok(Self { header, bytes, log_append_time_ms: -1, transaction, follows_request: false })
+        Ok(Self { header, bytes, log_append_time_ms: -1, transaction })
     }
 }
 
@@ -259,7 +257,7 @@ fn check(
     }
     let header = BatchHeader::decode(&bytes)?;
     let transaction = TransactionCheck::default();
-    Ok(ValidatedBatch { header, bytes, log_append_time_ms, transaction, follows_request: false })
+    Ok(ValidatedBatch { header, bytes, log_append_time_ms, transaction })
 }
 
 fn too_large(size: usize, limit: usize) -> ValidationError {

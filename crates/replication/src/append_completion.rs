@@ -49,6 +49,9 @@ pub enum ProduceError {
     /// The topic admits no producers.
     #[error(transparent)]
     ReadOnly(ReadOnly),
+    /// An earlier batch of the producer has failed with this transient error, and has to be written first.
+    #[error("an earlier batch of the producer has failed, and has not come again")]
+    BehindRefusedBatch(ErrorCode),
 }
 
 impl ProduceError {
@@ -58,6 +61,7 @@ impl ProduceError {
         match self {
             Self::Append(error) => error.error_code(),
             Self::ReadOnly(reason) => reason.error_code(),
+            Self::BehindRefusedBatch(error) => *error,
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } | Self::NoSpace(_) => ErrorCode::NotEnoughReplicas,
             Self::TimedOut { .. } => ErrorCode::RequestTimedOut,

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::append_completion::{AppendCompletion, ProduceError};
 use crate::committing::Progress;
+use crate::refused_batches::BatchSequence;
 
 /// Which acknowledgements an append needs, and when it completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,11 @@ impl PendingAppend {
     pub(crate) fn refuse(self, error: ProduceError) {
         self.completion.complete(self.index, Err(error));
     }
+
+    fn slot(&self) -> Slot {
+        let sequence = BatchSequence::of(&self.batch.header);
+        Slot { completion: Arc::clone(&self.completion), index: self.index, sequence }
+    }
 }
 
 /// A batch that is in the log, and its place there.
@@ -66,13 +72,12 @@ pub(crate) type WrittenAppend = (PendingAppend, LogAppendInfo);
 struct DelayedAppend {
     end_offset: Offset,
     appended: LogAppendInfo,
-    completion: Arc<AppendCompletion>,
-    index: usize,
+    slot: Slot,
 }
 
 impl DelayedAppend {
     fn complete(self) {
-        self.completion.complete(self.index, Ok(self.appended));
+        self.slot.completion.complete(self.slot.index, Ok(self.appended));
     }
 }
 
@@ -85,7 +90,11 @@ struct UnflushedAppends {
 }
 
 /// The place for the result of an append.
-type Slot = (Arc<AppendCompletion>, usize);
+struct Slot {
+    completion: Arc<AppendCompletion>,
+    index: usize,
+    sequence: Option<BatchSequence>,
+}
 
 /// The appends that wait for one leadership, in the order of their arrival.
 #[derive(Default)]
@@ -104,9 +113,11 @@ struct Purgatory {
 pub(crate) struct AbortedAppends(Vec<Slot>);
 
 impl AbortedAppends {
-    pub(crate) fn refuse(self, error: &ProduceError) {
-        for (completion, index) in self.0 {
-            completion.complete(index, Err(error.clone()));
+    /// Refuses the appends. Calls `note` for each before its producer can learn of the error.
+    pub(crate) fn refuse(self, error: &ProduceError, note: impl Fn(Option<BatchSequence>)) {
+        for slot in self.0 {
+            note(slot.sequence);
+            slot.completion.complete(slot.index, Err(error.clone()));
         }
     }
 }
@@ -133,15 +144,10 @@ impl AppendQueue {
         std::mem::take(&mut *self.arrived.lock())
     }
 
-    /// Refuses the appends that wait for the log.
-    pub(crate) fn refuse_arrived(&self, error: &ProduceError) {
-        self.take_arrived().into_iter().for_each(|append| append.refuse(error.clone()));
-    }
-
     /// Sets the appends that are being written, so that they end with the leadership. To be called under the log's
     /// lock.
     pub(crate) fn set_being_written(&self, appends: &[PendingAppend]) {
-        let slots = appends.iter().map(|append| (Arc::clone(&append.completion), append.index)).collect();
+        let slots = appends.iter().map(PendingAppend::slot).collect();
         self.written.lock().for_disk.get_or_insert_default().being_written = slots;
     }
 
@@ -149,18 +155,18 @@ impl AppendQueue {
     pub(crate) fn change_leadership(&self, next: Option<LeaderEpoch>) -> AbortedAppends {
         let next = Purgatory { leadership: next, ..Purgatory::default() };
         let Purgatory { for_disk, for_commit, .. } = std::mem::replace(&mut *self.written.lock(), next);
-        let UnflushedAppends { unflushed, being_written: mut dismissed } = *for_disk.unwrap_or_default();
-        dismissed.extend(unflushed.into_iter().chain(for_commit).map(|waiting| (waiting.completion, waiting.index)));
-        AbortedAppends(dismissed)
+        let UnflushedAppends { unflushed, being_written } = *for_disk.unwrap_or_default();
+        let waiting = unflushed.into_iter().chain(for_commit).map(|waiting| waiting.slot);
+        AbortedAppends(waiting.chain(being_written).collect())
     }
 
     /// Completes an append of a leadership, or lets it wait. `progress` is what that leadership has reached. If it has
-    /// ended, the append is refused with `ended`. Returns whether the append waits.
+    /// ended, the append is passed to `refuse`. Returns whether the append waits.
     pub(crate) fn acknowledge(
         &self,
         (append, appended): WrittenAppend,
         progress: &Progress,
-        ended: impl FnOnce() -> ProduceError,
+        refuse: impl FnOnce(PendingAppend),
     ) -> bool {
         let end_offset = appended.last_offset.plus(1);
         let waits_for_commit = append.required_acks.waits_for_commit();
@@ -171,12 +177,13 @@ impl AppendQueue {
         let mut written = self.written.lock();
         if written.leadership != Some(progress.leadership) {
             drop(written);
-            append.refuse(ended());
+            refuse(append);
             return false;
         }
-        let PendingAppend { completion, index, .. } = append;
+        let PendingAppend { batch, completion, index, .. } = append;
         completion.note_appended(index, &appended);
-        let waiting = DelayedAppend { end_offset, appended, completion, index };
+        let slot = Slot { completion, index, sequence: BatchSequence::of(&batch.header) };
+        let waiting = DelayedAppend { end_offset, appended, slot };
         if waits_for_commit {
             written.for_commit.push_back(waiting);
         } else {

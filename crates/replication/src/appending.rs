@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dohle_log::{AppendError, PartitionLog, ProducerStateError};
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::LeaderEpoch;
 use dohle_protocol::validation::ValidatedBatch;
-use tokio::time::Instant;
 
 use crate::append_completion::{AppendCompletion, ProduceError};
 use crate::append_queue::{PendingAppend, RequiredAcks, WrittenAppend};
@@ -91,8 +90,13 @@ impl Partition {
     /// Appends that arrive just after the partition was closed must not wait for a thread that may hang with its disk.
     fn refuse_if_closed(&self) {
         if self.is_closed() {
-            self.appends.refuse_arrived(&self.why_not_appending());
+            self.refuse_arrived(&self.why_not_appending());
         }
+    }
+
+    /// Refuses the appends that wait for the log.
+    pub(crate) fn refuse_arrived(&self, error: &ProduceError) {
+        self.appends.take_arrived().into_iter().for_each(|append| self.refuse(append, error.clone()));
     }
 
     /// Performs one gathered write, unless another caller holds the log. Returns whether another one has to follow.
@@ -131,25 +135,23 @@ impl Partition {
         let standing = self.role.read().leader().map(|state| {
             let is_outdated = |append: &mut PendingAppend| append.only_in.is_some_and(|epoch| !state.includes(epoch));
             pending.extract_if(.., is_outdated).for_each(|append| append.refuse(ProduceError::NotLeader));
-            state.refuse_unwanted(&mut pending);
+            state.refuse_unwanted(&mut pending, |append, error| self.refuse(append, error));
             let required = state.effective_min_insync_replicas();
             (state.leading_since(), state.leader_epoch(), state.isr().len(), required)
         });
         let Some((leadership, leader_epoch, insync, required)) = standing else {
             let error = self.why_not_appending();
-            pending.into_iter().for_each(|append| self.refuse_transiently(append, error.clone()));
+            pending.into_iter().for_each(|append| self.refuse(append, error.clone()));
             return;
         };
         if let Some(refusal) = self.refusal_for_space() {
             // Open transactions can still end.
             let refused = pending.extract_if(.., |append| !append.batch.header.is_control());
-            refused.for_each(|append| self.refuse_transiently(append, refusal.clone()));
+            refused.for_each(|append| self.refuse(append, refusal.clone()));
         }
         if insync < required {
             let refused = pending.extract_if(.., |append| append.required_acks.needs_insync_replicas());
-            refused.for_each(|append| {
-                self.refuse_transiently(append, ProduceError::NotEnoughReplicas { insync, required })
-            });
+            refused.for_each(|append| self.refuse(append, ProduceError::NotEnoughReplicas { insync, required }));
         }
         self.refuse_overtaking(log, &mut pending);
         let now_ms = self.environment.clock.now_ms();
@@ -182,18 +184,13 @@ impl Partition {
                     appended.push((append, result));
                 }
                 Err(AppendError::Storage(error)) => {
-                    self.refuse_transiently(append, self.not_written(&error));
+                    self.refuse(append, self.not_written(&error));
                     failure = Some(error);
                 }
-                // The error code alone would send the user looking for replicas.
+                // The error code alone would send the user looking for replicas. The log notes this refusal itself,
+                // within the memory for producers.
                 Err(error @ AppendError::Producer(ProducerStateError::NoRoom(_))) => {
                     append.refuse(ProduceError::NoSpace(error.to_string().into()));
-                }
-                // A broker that did not host the partition yet has no note of its refusal (`refused_batches.rs`).
-                Err(AppendError::Producer(ProducerStateError::OutOfOrder { last_offset, .. }))
-                    if self.may_have_refused_a_predecessor(last_offset) =>
-                {
-                    self.refuse_transiently(append, ProduceError::NotLeader);
                 }
                 Err(error) => append.refuse(ProduceError::Append(Arc::new(error))),
             }
@@ -219,11 +216,6 @@ impl Partition {
         }
     }
 
-    fn may_have_refused_a_predecessor(&self, last_offset: Option<Offset>) -> bool {
-        let role = self.role.read();
-        role.leader().is_some_and(|leader| leader.may_have_refused_a_predecessor(last_offset, Instant::now()))
-    }
-
     fn not_written(&self, error: &Arc<io::Error>) -> ProduceError {
         if !is_no_space(error) {
             return ProduceError::Append(Arc::new(AppendError::Storage(Arc::clone(error))));
@@ -236,12 +228,13 @@ impl Partition {
     fn finish_appends(&self, leadership: LeaderEpoch, appended: Vec<WrittenAppend>) {
         let Some(progress) = self.advance_high_watermark().filter(|progress| progress.leadership == leadership) else {
             let error = self.why_not_appending();
-            appended.into_iter().for_each(|(append, _)| self.refuse_transiently(append, error.clone()));
+            appended.into_iter().for_each(|(append, _)| self.refuse(append, error.clone()));
             return;
         };
         let mut waits = false;
         for append in appended {
-            waits |= self.appends.acknowledge(append, &progress, || self.why_not_appending());
+            waits |=
+                self.appends.acknowledge(append, &progress, |append| self.refuse(append, self.why_not_appending()));
         }
         // They may have been committed or flushed just before they began to wait.
         if waits && let Some(progress) = self.advance_high_watermark() {

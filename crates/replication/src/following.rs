@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{FollowError, PartitionLog, TruncationCause, batch_headers, has_gap};
+use dohle_log::{FollowError, PartitionLog, batch_headers, has_gap, shows_compaction};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_seams::Fault;
 use tokio::time::Instant;
@@ -37,11 +37,21 @@ pub(crate) struct FollowerState {
     pub(crate) resync: Option<Arc<Resync>>,
     /// Whether this log is known not to diverge from the leader's before the leader's log start offset.
     is_start_checked: bool,
+    /// Whether the next fetch asks for the last batch of this log, to see whether the leader has it.
+    compares_last_batch: bool,
+    has_warned_of_gap: bool,
 }
 
 impl FollowerState {
     pub(crate) fn new(followed: FollowedLeader) -> Self {
-        Self { followed, lease: GapLease::default(), resync: None, is_start_checked: false }
+        Self {
+            followed,
+            lease: GapLease::default(),
+            resync: None,
+            is_start_checked: false,
+            compares_last_batch: false,
+            has_warned_of_gap: false,
+        }
     }
 }
 
@@ -62,6 +72,8 @@ pub(crate) struct FollowerPosition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     Log,
+    /// Nowhere: they are only compared with the last batch of the log.
+    Comparison,
     /// Into a new copy of the log.
     Resync,
     /// That copy waits for disk space. The follower does not fetch, or its leader would retain all tombstones
@@ -78,9 +90,6 @@ pub(crate) enum FollowingError {
     /// The log could not be changed.
     #[error(transparent)]
     Append(#[from] FollowError),
-    /// The log is unchanged, and [`Partition::refetch_last_batch`] has to follow.
-    #[error("the leader may not have the last batch of this log")]
-    UnconfirmedEnd,
     /// The log is unchanged, and [`Partition::restart_as_follower`] has to follow.
     #[error("the leader has deleted the records with which the end of this log could be compared")]
     UncomparableEnd,
@@ -126,7 +135,8 @@ pub(crate) struct FetchedRecords {
 impl Partition {
     /// The position of this replica, or `None` if it is not a follower.
     pub(crate) fn follower_position(&self) -> Option<FollowerPosition> {
-        let (followed, resync) = self.role.read().follower().map(|it| (it.followed, it.resync.clone()))?;
+        let (followed, resync, compares_last_batch) =
+            self.role.read().follower().map(|it| (it.followed, it.resync.clone(), it.compares_last_batch))?;
         // Once tiering is off, the leader must not send consumers here for what was in the bucket.
         let (reader, is_off) = (self.reader(), self.reader().was_tiered() && !self.config().remote_storage_enable);
         let position = FollowerPosition {
@@ -137,6 +147,15 @@ impl Partition {
             high_watermark: self.high_watermark(),
             destination: Destination::Log,
         };
+        if compares_last_batch {
+            let offset = position.offset.plus(-1);
+            return Some(FollowerPosition {
+                offset,
+                last_fetched_epoch: None,
+                destination: Destination::Comparison,
+                ..position
+            });
+        }
         Some(resync.map_or(position, |resync| resync.position(position, self.directory().recent_space().usable_bytes)))
     }
 
@@ -166,7 +185,7 @@ impl Partition {
 
     /// Appends records from the leader. Also adopts the leader's log start offset, and its high watermark up to the end
     /// of this log. If the topic requires the records to be on disk, [`Self::awaits_flush`] holds until they are.
-    /// Begins a resync instead if the records show that this log may have missed a tombstone or a marker.
+    /// Begins a resync instead if compaction may have made this log miss a tombstone or a marker.
     pub(crate) fn append_as_follower(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
         let FetchedRecords { leader_epoch, ref records, bounds, .. } = *fetched;
         let now_ms = self.environment.clock.now_ms();
@@ -176,17 +195,23 @@ impl Partition {
             let start = self.reader().log_end_offset();
             self.check_against_leader_start(bounds.log_start_offset)?;
             if !self.may_append(fetched) {
-                self.lags.store(true, Ordering::Relaxed);
-                let offsets = bounds.log_start_offset..start.plus(1);
-                self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
-                return Ok(false);
+                if self.is_known_as_compacted(records) {
+                    self.lags.store(true, Ordering::Relaxed);
+                    let offsets = bounds.log_start_offset..start.plus(1);
+                    self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
+                    return Ok(false);
+                }
+                self.warn_of_unexplained_gap();
             }
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
                 // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
                 // does not notice a log that has diverged within the gap before that batch.
                 match batch_headers(records).next().map(|first| LeaderEpoch(first.partition_leader_epoch)) {
                     None => return Ok(false),
-                    epoch if epoch > self.reader().latest_epoch() => return Err(FollowingError::UnconfirmedEnd),
+                    epoch if epoch > self.reader().latest_epoch() => {
+                        self.set_compares_last_batch(true);
+                        return Ok(false);
+                    }
                     Some(_) => {}
                 }
             }
@@ -282,6 +307,28 @@ impl Partition {
         !has_gap || is_empty || is_uncommitted || follower.lease.is_valid()
     }
 
+    /// Whether anything shows that the topic is or was compacted. Without that, a gap may be a segment that the leader
+    /// has lost, and of which this log has the last copy.
+    fn is_known_as_compacted(&self, fetched_records: &[u8]) -> bool {
+        let has_compacted_records = self.reader().cleaned_end() > self.reader().local_log_start_offset();
+        self.config().cleanup_policy.compact || has_compacted_records || shows_compaction(fetched_records)
+    }
+
+    /// Warns once in a leader epoch, because a topic that was once compacted may have many gaps.
+    fn warn_of_unexplained_gap(&self) {
+        let Role::Follower(follower) = &mut *self.role.write() else { return };
+        if !std::mem::replace(&mut follower.has_warned_of_gap, true) {
+            tracing::warn!(
+                topic_partition = %self.topic_partition(),
+                leader = %follower.followed.leader,
+                log_end_offset = self.reader().log_end_offset().0,
+                "the leader's log has a gap, and the topic is not compacted; this replica keeps its records and continues \
+                 behind the gap. Unless the topic was once compacted, the leader has lost records: run `dohle storage \
+                 verify` there"
+            );
+        }
+    }
+
     pub(crate) fn round(&self, followed: FollowedLeader, fetched: &FetchedRecords) -> FetchRound {
         let fixed = Duration::from_millis(u64::try_from(self.config().delete_retention_ms).unwrap_or(0));
         FetchRound {
@@ -302,10 +349,34 @@ impl Partition {
         committed_end < self.reader().log_end_offset() && self.config().cleanup_policy.compact
     }
 
-    /// Removes the last batch of a replica that is out of sync. The next fetch returns it again, or shows a gap.
+    fn set_compares_last_batch(&self, compares: bool) {
+        if let Role::Follower(follower) = &mut *self.role.write() {
+            follower.compares_last_batch = compares;
+        }
+    }
+
+    /// Applies the response to a fetch of this log's last batch. Begins a resync unless the leader has that batch.
     /// Blocks.
-    pub(crate) fn refetch_last_batch(&self, leader_epoch: LeaderEpoch) -> Result<(), FollowingError> {
-        self.as_follower(leader_epoch, |log| self.truncate(log, self.reader().log_end_offset().plus(-1)))
+    pub(crate) fn compare_last_batch(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
+        // A throttled leader sends no records. The next fetch asks again.
+        let Some(leaders) = batch_headers(&fetched.records).next() else { return Ok(()) };
+        self.as_follower(fetched.leader_epoch, |log| {
+            let end = self.reader().log_end_offset();
+            let last_offset = end.plus(-1);
+            self.set_compares_last_batch(false);
+            // Only one leader writes in an epoch, so an offset and an epoch identify a batch.
+            let has_same_offset = Offset(leaders.last_offset()) == last_offset;
+            let has_same_epoch =
+                self.reader().leader_epoch_at(last_offset) == Some(LeaderEpoch(leaders.partition_leader_epoch));
+            if has_same_offset && has_same_epoch {
+                self.follow_high_watermark(fetched.bounds.high_watermark);
+                self.directory().high_watermark_moved();
+            } else {
+                let offsets = fetched.bounds.log_start_offset..end.plus(1);
+                self.begin_resync(log, offsets, "the leader has compacted the last batch of this log, or never had it");
+            }
+            Ok(())
+        })
     }
 
     /// Removes the records that the leader does not have, given that `epoch` ends at `end` in the leader's log. Blocks.
@@ -356,7 +427,8 @@ impl Partition {
 
     fn truncate(&self, log: &mut PartitionLog, end: Offset) -> Result<(), FollowingError> {
         let was_compacted = end < self.reader().cleaned_end();
-        self.truncate_log(log, end, TruncationCause::Divergence).map_err(halfway)?;
+        self.set_compares_last_batch(false);
+        self.truncate_log(log, end).map_err(halfway)?;
         if end < self.reader().local_log_start_offset() {
             // The leader's log ends before the first segment of this one, as after the election of an empty replica.
             // A tiered log must not move its start past the remote records.
@@ -373,10 +445,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Replaces the log with an empty one at `start`, the start of the leader's log, which is at or beyond the end of
-    /// this one. Blocks.
+    /// Sets the log aside, and continues with an empty one at `start`, the start of the leader's log, which is at or
+    /// beyond the end of this one. Blocks.
     pub(crate) fn restart_as_follower(&self, leader_epoch: LeaderEpoch, start: Offset) -> Result<(), FollowingError> {
-        let now_ms = self.environment.clock.now_ms();
         self.as_follower(leader_epoch, |log| {
             self.check_room_for_restart(0)?;
             let before = self.reader().log_end_offset();
@@ -387,12 +458,8 @@ impl Partition {
                 "the leader has deleted records that this log may lack; restarting at the start of the leader's log"
             );
             self.cancel_resync(leader_epoch);
-            if self.may_have_stale_limits() {
-                // These may have moved the leader's start past records that only this replica has.
-                self.truncate_log(log, self.reader().log_start_offset(), TruncationCause::Retention)
-                    .map_err(halfway)?;
-            }
-            log.restart_at(start, now_ms).map_err(halfway)?;
+            self.set_compares_last_batch(false);
+            self.restart_log(log, start).map_err(halfway)?;
             self.high_watermark.store(start.0, Ordering::SeqCst);
             self.flushes.on_truncated(Offset(0));
             Ok(())

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dohle_log::LogDirectory;
 use dohle_model::{DirectoryId, Offset, TopicPartition};
 use dohle_seams::{DiskProgress, Fault, Offload, Operation};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -78,11 +78,19 @@ pub struct HostedDirectory {
     truncated: TruncatedRecords,
     /// The segments that were reported as unreadable.
     unreadable: Mutex<BTreeSet<PathBuf>>,
-    pub(crate) refused_batches: Mutex<RefusedBatches>,
+    /// See [`Self::lock_folder_name`].
+    folder_names: [Mutex<()>; 32],
+    /// Those of the whole broker, which its partitions reach through their directories.
+    pub(crate) refused_batches: Arc<Mutex<RefusedBatches>>,
 }
 
 impl HostedDirectory {
-    pub(crate) fn new(log_directory: LogDirectory, changes: watch::Sender<usize>, offload: &dyn Offload) -> Arc<Self> {
+    pub(crate) fn new(
+        log_directory: LogDirectory,
+        changes: watch::Sender<usize>,
+        refused_batches: Arc<Mutex<RefusedBatches>>,
+        offload: &dyn Offload,
+    ) -> Arc<Self> {
         Arc::new(Self {
             log_directory,
             pools: DirectoryPools::new(offload),
@@ -96,8 +104,17 @@ impl HostedDirectory {
             reserve: DiskReserve::default(),
             truncated: TruncatedRecords::default(),
             unreadable: Mutex::default(),
-            refused_batches: Mutex::default(),
+            folder_names: Default::default(),
+            refused_batches,
         })
+    }
+
+    /// Keeps other threads from creating a folder whose name differs only in case. On a disk that ignores case, two
+    /// logs would otherwise share it. Partitions with different indexes rarely wait for each other.
+    pub(crate) fn lock_folder_name(&self, of: &TopicPartition) -> MutexGuard<'_, ()> {
+        let name: usize = of.topic.bytes().map(|byte| usize::from(byte.to_ascii_lowercase())).sum();
+        let index = usize::try_from(of.partition.0).unwrap_or(0);
+        self.folder_names[(name + index) % self.folder_names.len()].lock()
     }
 
     /// The directory on disk.

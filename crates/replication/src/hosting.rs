@@ -144,8 +144,10 @@ impl ReplicaManager {
         self.begin(placed).await.recv().await;
         let mut state = self.hosting().state.lock();
         state.phase = Phase::Running;
-        // The others were reported as offline.
-        let refusal = state.failures.drain(..).find(|failure| !matches!(failure, StartError::NoDirectory(_)));
+        // Such partitions stay offline, and must not keep the others from being served.
+        let is_tolerated =
+            |failure: &StartError| matches!(failure, StartError::NoDirectory(_) | StartError::FolderTaken { .. });
+        let refusal = state.failures.drain(..).find(|failure| !is_tolerated(failure));
         refusal.map_or(Ok(()), Err)
     }
 
@@ -413,6 +415,22 @@ impl ReplicaManager {
             source: RecordSource::of(image.mirrors(), topic.id),
             mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),
         })
+    }
+
+    /// The name of the topic with this id, if it exists according to the newest metadata.
+    pub(crate) fn name_of_existing_topic(&self, id: TopicId) -> Option<TopicName> {
+        self.hosting().state.lock().newest.topic_by_id(id).map(|topic| topic.name.clone())
+    }
+
+    /// Whether a partition of a deleted topic, whose name differs only in case, has yet to set its folder aside.
+    pub(crate) fn has_leaving_twin(&self, of: &TopicPartition) -> bool {
+        let hosted = self.partitions();
+        let state = self.hosting().state.lock();
+        let is_twin = |other: &TopicPartition| {
+            other.partition == of.partition && other.topic != of.topic && other.topic.eq_ignore_ascii_case(&of.topic)
+        };
+        let known = state.changing.keys().chain(hosted.iter().map(|partition| partition.topic_partition()));
+        known.filter(|other| is_twin(other)).any(|twin| state.newest.topic(twin.topic.as_str()).is_none())
     }
 
     /// Whether the log of a partition that belongs on this broker is still being opened.

@@ -147,9 +147,6 @@ pub struct FollowerLag {
 /// followers of other releases rely on this time, so it must not become shorter.
 pub(crate) const DELETES_RETAINED_FOR: Duration = Duration::from_secs(600);
 
-/// How long after the start of a leadership requests may arrive that were sent before it.
-const UNDER_WAY_MAX: Duration = Duration::from_secs(2);
-
 /// A change of the ISR that a leader proposes to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
@@ -168,8 +165,6 @@ pub struct LeaderState {
     leader_epoch: LeaderEpoch,
     /// The epoch in which this broker began to lead, see [`Self::continue_after`].
     leading_since: LeaderEpoch,
-    /// When that was.
-    began_at: Instant,
     partition_epoch: PartitionEpoch,
     /// The ISR as committed by the controller.
     isr: Box<[BrokerId]>,
@@ -215,7 +210,6 @@ impl LeaderState {
             local,
             leader_epoch,
             leading_since: leader_epoch,
-            began_at: now,
             partition_epoch,
             isr: isr.into(),
             proposed: None,
@@ -233,7 +227,6 @@ impl LeaderState {
     pub fn continue_after(&mut self, before: &Self) {
         if self.leader_epoch.0 <= before.leader_epoch.0.saturating_add(1) {
             self.leading_since = before.leading_since;
-            self.began_at = before.began_at;
         }
         if let (Some(mirror), Some(before)) = (&mut self.mirror, &before.mirror)
             && mirror.base_epoch == before.base_epoch
@@ -246,15 +239,6 @@ impl LeaderState {
     #[must_use]
     pub fn leading_since(&self) -> LeaderEpoch {
         self.leading_since
-    }
-
-    /// Whether a batch that seems to follow a gap may only have overtaken the one before it. A producer sends several
-    /// requests at a time: a new leader refuses those that arrive before it leads, and their producer sends them
-    /// again. `last_offset` is the offset of the producer's last batch.
-    #[must_use]
-    pub fn may_have_refused_a_predecessor(&self, last_offset: Option<Offset>, now: Instant) -> bool {
-        let has_written_here = last_offset.map_or(self.epoch_start == Offset(0), |last| last >= self.epoch_start);
-        !has_written_here && now.duration_since(self.began_at) < UNDER_WAY_MAX
     }
 
     /// Whether `epoch` belongs to the current leadership.

@@ -72,6 +72,7 @@ pub use peers::{PeerError, Peers};
 pub use rate_limit::RateLimit;
 pub use record_deletion::DeleteRecordsError;
 pub use record_source::ReadOnly;
+pub use refused_batches::RequestedTopic;
 pub use replica_fetcher::FetcherSettings;
 pub use replica_manager::{
     IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError, UnopenedDirectory,

@@ -221,6 +221,7 @@ impl ReplicaManager {
         let find_or_make = |placement: &Placement| {
             // One for each folder: if none ends for a while, the disk counts as failed.
             let _operation = directory.operation();
+            let _name = directory.lock_folder_name(&placement.topic_partition);
             if log_directory.has_partition(&placement.topic_partition)? {
                 return Ok(Folder::Found);
             }
@@ -278,7 +279,11 @@ impl ReplicaManager {
             let metadata = log_directory.partition_metadata(topic_partition);
             matches!(metadata, Ok(Some(metadata)) if was_placed_by(directory, &metadata, placement.metadata_offset))
         };
-        let opened = match open(existing) {
+        let opened = open(existing);
+        if let Err(LogError::TopicId { found, .. }) = &opened {
+            self.check_folder_is_unused(directory, topic_partition, *found)?;
+        }
+        let opened = match opened {
             Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
                 tracing::warn!(%topic_partition, %topic_id, %found, "set aside the log of an earlier topic of this name");
                 self.set_aside(directory, topic_partition, "stray").map_err(|error| self.storage(directory, error))?;
@@ -302,6 +307,24 @@ impl ReplicaManager {
             self.traffic().of(topic_id, &topic_partition.topic),
             Arc::clone(environment),
         ))
+    }
+
+    /// Checks that no other partition uses the folder of `topic_partition`, which has the topic id `found`. On a disk
+    /// that ignores case, several names lead to one folder.
+    fn check_folder_is_unused(
+        &self,
+        directory: &HostedDirectory,
+        topic_partition: &TopicPartition,
+        found: TopicId,
+    ) -> Result<(), StartError> {
+        if let Some(owner) = self.name_of_existing_topic(found) {
+            let (topic_partition, directory) = (topic_partition.clone(), directory.path().to_owned());
+            return Err(StartError::FolderTaken { topic_partition, directory, owner });
+        }
+        if self.has_leaving_twin(topic_partition) {
+            return Err(StartError::FolderInUse(topic_partition.clone()));
+        }
+        Ok(())
     }
 
     pub(crate) fn storage(&self, directory: &HostedDirectory, source: io::Error) -> StartError {
@@ -367,6 +390,17 @@ impl ReplicaManager {
                     continue;
                 }
                 let is_explained = match &metadata {
+                    Some(metadata)
+                        if let Some(owner) = self.placed_under_other_name(image, &topic_partition, metadata) =>
+                    {
+                        let has_own_folder = self.has_folder_of(&owner, metadata.topic_id);
+                        // A disk that ignores case may list a name in another case than it was created with.
+                        if has_own_folder && owner.topic.eq_ignore_ascii_case(&topic_partition.topic) {
+                            continue;
+                        }
+                        // Otherwise this is no copy, but the only log of that partition.
+                        has_own_folder
+                    }
                     Some(metadata) => {
                         let moved_away = image.topic_by_id(metadata.topic_id).is_some_and(|topic| {
                             topic.name == topic_partition.topic && topic.partition(topic_partition.partition).is_some()
@@ -393,6 +427,26 @@ impl ReplicaManager {
             }
         }
         Ok(found)
+    }
+
+    /// The partition to which a folder belongs by its topic id, if that has another name and is placed on this broker.
+    fn placed_under_other_name(
+        &self,
+        image: &Image,
+        folder: &TopicPartition,
+        metadata: &PartitionMetadata,
+    ) -> Option<TopicPartition> {
+        let topic = image.topic_by_id(metadata.topic_id).filter(|topic| topic.name != folder.topic)?;
+        let is_placed = topic.partition(folder.partition)?.replicas.contains(&self.node_id());
+        is_placed.then(|| TopicPartition { topic: topic.name.clone(), partition: folder.partition })
+    }
+
+    /// Whether the name of a partition leads to a folder with this topic id. Blocks.
+    fn has_folder_of(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> bool {
+        self.directories().iter().any(|directory| {
+            let metadata = directory.log_directory().partition_metadata(topic_partition);
+            matches!(metadata, Ok(Some(metadata)) if metadata.topic_id == topic_id)
+        })
     }
 
     /// Renames the folders of partitions that were deleted or moved away while this node did not follow the metadata:

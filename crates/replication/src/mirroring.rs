@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use dohle_log::{FollowError, PartitionLog, TruncationCause, Waiting, batch_headers};
+use dohle_log::{FollowError, PartitionLog, Waiting, batch_headers};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::BatchHeader;
@@ -280,10 +280,10 @@ impl Partition {
     fn recover_mirror(&self, log: &mut PartitionLog, cause: MirrorFailureCause, offset: Offset) -> io::Result<()> {
         let (reader, from) = (self.reader(), self.reader().log_end_offset().0);
         if cause != MirrorFailureCause::Diverged || offset == Offset(0) {
-            self.truncate_log(log, reader.local_log_start_offset(), TruncationCause::Divergence)?;
+            self.truncate_log(log, reader.local_log_start_offset())?;
             self.restart_mirror(log, offset)?;
         } else if offset >= self.truncation_limit() {
-            self.truncate_log(log, offset, TruncationCause::Divergence)?;
+            self.truncate_log(log, offset)?;
             self.high_watermark.fetch_min(reader.log_end_offset().0, Ordering::SeqCst);
             self.flushes.on_truncated(reader.log_end_offset());
         } else {

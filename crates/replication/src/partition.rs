@@ -151,8 +151,8 @@ pub struct Partition {
     pub(crate) appends: AppendQueue,
     /// Whether a pool is about to write the queued appends.
     pub(crate) is_drain_queued: AtomicBool,
-    /// Whether the log directory may remember a batch that was refused here. Otherwise, appends skip its lock.
-    pub(crate) has_refusals: AtomicBool,
+    /// Whether the broker may remember a refused batch of this partition. Otherwise, appends skip the lock for those.
+    pub(crate) may_have_refusals: AtomicBool,
     pub(crate) log_changes: LogChanges,
     pub(crate) flushes: Flushes,
     /// Held while files are synced or a resync writes them, only by threads that may block.
@@ -244,7 +244,8 @@ impl Partition {
             log: Mutex::new(log),
             appends: AppendQueue::default(),
             is_drain_queued: AtomicBool::new(false),
-            has_refusals: AtomicBool::new(false),
+            // Batches may have arrived before the partition was hosted.
+            may_have_refusals: AtomicBool::new(true),
             log_changes: LogChanges::default(),
             flushes: Flushes::default(),
             flushing: Mutex::default(),
@@ -504,8 +505,8 @@ impl Partition {
     /// Refuses what has waited for a leadership, and wakes the fetches, which then notice its end.
     fn dismiss(&self, dismissed: AbortedAppends) {
         let error = self.why_not_appending();
-        dismissed.refuse(&error);
-        self.appends.refuse_arrived(&error);
+        dismissed.refuse(&error, |batch| self.note_failure(batch, error.error_code()));
+        self.refuse_arrived(&error);
         self.wake_watchers();
     }
 

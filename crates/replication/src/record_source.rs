@@ -112,11 +112,15 @@ impl LeaderState {
         }
     }
 
-    /// Completes and removes the appends that must not reach the log.
-    pub(crate) fn refuse_unwanted(&self, pending: &mut Vec<PendingAppend>) {
+    /// Removes the appends that must not reach the log. Completes markers, and passes the others to `refuse`.
+    pub(crate) fn refuse_unwanted(
+        &self,
+        pending: &mut Vec<PendingAppend>,
+        refuse: impl Fn(PendingAppend, ProduceError),
+    ) {
         let Some(reason) = self.read_only() else { return };
         let records = pending.extract_if(.., |append| !append.batch.header.is_control());
-        records.for_each(|append| append.refuse(ProduceError::ReadOnly(reason)));
+        records.for_each(|append| refuse(append, ProduceError::ReadOnly(reason)));
         if reason != ReadOnly::CutOver {
             pending.drain(..).for_each(|marker| marker.completion.complete(marker.index, Ok(DROPPED_MARKER)));
         }

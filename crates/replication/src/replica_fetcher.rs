@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dohle_log::find_doubtful_batch;
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 use dohle_protocol::messages::fetch_request::{FetchPartition, ReplicaState};
 use dohle_protocol::messages::fetch_response::PartitionData;
@@ -546,24 +547,33 @@ impl FetcherTask {
                 self.change_in(&*partition.directory().pools().upkeep, partition, truncate)
             }
             Some(ErrorCode::None) => {
-                let records = answer.records.clone().unwrap_or_default();
+                let records = match self.plausible_records(partition, position, answer).await {
+                    Ok(records) => records,
+                    Err(reason) => return NextStep::Later(reason.0),
+                };
                 let bounds = LeaderBounds {
                     high_watermark: Offset(answer.high_watermark),
                     log_start_offset: Offset(answer.log_start_offset),
                 };
                 let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
-                if position.destination == Destination::Resync {
-                    let store = move |partition: &Partition| partition.continue_resync(&fetched);
-                    return self.change_in(&*partition.directory().pools().flushes, partition, store);
+                match position.destination {
+                    Destination::Resync => {
+                        let store = move |partition: &Partition| partition.continue_resync(&fetched);
+                        self.change_in(&*partition.directory().pools().flushes, partition, store)
+                    }
+                    Destination::Comparison => {
+                        let compare = move |partition: &Partition| partition.compare_last_batch(&fetched);
+                        self.change_in(&*partition.directory().pools().appends, partition, compare)
+                    }
+                    Destination::Log | Destination::NoRoom => self.append(partition, fetched),
                 }
-                self.append(partition, fetched)
             }
             Some(ErrorCode::OffsetOutOfRange) if position.destination == Destination::Resync => {
                 partition.cancel_resync(epoch);
                 NextStep::Fetch
             }
             Some(ErrorCode::OffsetOutOfRange) => {
-                self.find_range(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))
+                self.find_range(partition, position).await.unwrap_or_else(|error| NextStep::Later(error.0))
             }
             Some(ErrorCode::OffsetMovedToTieredStorage) => {
                 self.skip_remote_records(partition, epoch).await.unwrap_or_else(|error| NextStep::Later(error.0))
@@ -575,16 +585,57 @@ impl FetcherTask {
         }
     }
 
-    /// Handles an end of this log that is outside the leader's log. Looks up the leader's range, then truncates or
-    /// restarts this log.
-    async fn find_range(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> Result<NextStep, PeerError> {
+    /// The records of a response up to the first batch whose offset is damaged. A log that took such a batch would end
+    /// beyond the leader's, be truncated, and take it again.
+    ///
+    /// # Errors
+    /// If that batch is the first one, or the leader does not tell where its log ends.
+    async fn plausible_records(
+        &self,
+        partition: &Partition,
+        position: &FollowerPosition,
+        answer: &PartitionData,
+    ) -> Result<Bytes, PeerError> {
+        let records = answer.records.clone().unwrap_or_default();
+        let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
+        let is_plausible = if doubtful.is_contradicted {
+            false
+        } else if doubtful.last_offset < Offset(answer.high_watermark) {
+            true
+        } else {
+            // Uncommitted records may follow a gap in a mirror, or while the high watermark is that of an old
+            // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
+            doubtful.last_offset < Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await?
+        };
+        if is_plausible {
+            return Ok(records);
+        }
+        if doubtful.position > 0 {
+            return Ok(records.slice(..doubtful.position));
+        }
+        let reason = format!(
+            "the leader's batch at offset {} has a damaged offset, and claims to end at {}. Elect another leader, and \
+             copy this one's replica anew",
+            doubtful.expected_offset, doubtful.last_offset
+        );
+        if !self.failures.contains_key(&partition.key()) {
+            let topic_partition = partition.topic_partition();
+            tracing::error!(%topic_partition, leader = %self.leader, error = reason, "cannot replicate a partition from its leader");
+        }
+        Err(PeerError(reason))
+    }
+
+    /// Handles a fetch offset that is outside the leader's log. Looks up the leader's range, then truncates or restarts
+    /// this log.
+    async fn find_range(&self, partition: &Arc<Partition>, position: &FollowerPosition) -> Result<NextStep, PeerError> {
+        let (epoch, fetch_offset) = (position.leader_epoch, position.offset);
         let leader_end = self.ask_for_offset(partition, epoch, LATEST).await?;
         let own_end = partition.reader().log_end_offset();
         let leader_start =
             if leader_end < own_end { None } else { Some(self.ask_for_offset(partition, epoch, EARLIEST).await?) };
         let mend = move |partition: &Partition| match leader_start {
             None => partition.truncate_as_follower(epoch, || leader_end),
-            Some(start) if start > own_end => partition.restart_as_follower(epoch, start),
+            Some(start) if start > fetch_offset && start >= own_end => partition.restart_as_follower(epoch, start),
             // The leader's log has changed in the meantime. Fetching again is enough.
             Some(_) => Ok(()),
         };

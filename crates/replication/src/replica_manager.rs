@@ -33,6 +33,7 @@ use crate::maintenance::{self, MaintenanceIntervals};
 use crate::partition::Partition;
 use crate::peers::Peers;
 use crate::rate_limit::RateLimit;
+use crate::refused_batches::RefusedBatches;
 use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::{TopicCount, Traffic, TrafficTotals};
@@ -138,6 +139,23 @@ pub enum StartError {
         /// The log directories.
         directories: [PathBuf; 2],
     },
+    /// The folder with the partition's name holds the log of another topic that exists.
+    #[error(
+        "the folder of {topic_partition} in {} holds the log of the topic {owner}, and stays as it is. A disk that \
+         ignores case cannot have two topics whose names differ only in case: delete the topic {}, and choose another name",
+        .directory.display(), .topic_partition.topic
+    )]
+    FolderTaken {
+        /// The partition.
+        topic_partition: TopicPartition,
+        /// The log directory.
+        directory: PathBuf,
+        /// The other topic.
+        owner: TopicName,
+    },
+    /// The folder with the partition's name may still be in use for a deleted topic whose name differs only in case.
+    #[error("the folder of {0} is still in use for a deleted topic")]
+    FolderInUse(TopicPartition),
     /// The log directory that holds the partition is offline, or all of them are.
     #[error("the log directory of {0} is offline")]
     NoDirectory(TopicPartition),
@@ -147,14 +165,14 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether a later attempt may succeed: the process or the system ran out of open files or memory, or a disk is
-    /// slow.
+    /// Whether a later attempt may succeed: the process or the system ran out of open files or memory, a disk is
+    /// slow, or a folder is about to become free.
     pub(crate) fn is_shortage(&self) -> bool {
         match self {
             Self::Log { source: LogError::Storage { source, .. }, .. } | Self::Directory { source, .. } => {
                 Fault::of(source) == Fault::Shortage
             }
-            Self::Unanswered(_) => true,
+            Self::Unanswered(_) | Self::FolderInUse(_) => true,
             _ => false,
         }
     }
@@ -176,6 +194,7 @@ pub struct ReplicaManager {
     recovery_threads_per_directory: usize,
     hosted: ArcSwap<HostedTopics>,
     hosting: PendingPartitions,
+    refused_batches: Arc<Mutex<RefusedBatches>>,
     /// Whether the broker's defaults for topics have changed since the last change of the metadata.
     has_other_defaults: AtomicBool,
     /// Locked so that a partition is never assigned twice at a time.
@@ -208,7 +227,10 @@ impl ReplicaManager {
     pub async fn start(options: ReplicaManagerOptions, image: &Arc<Image>) -> Result<Arc<Self>, StartError> {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
-        let host = |directory| HostedDirectory::new(directory, failures.clone(), &*environment.offload);
+        let refused_batches = Arc::default();
+        let host = |directory| {
+            HostedDirectory::new(directory, failures.clone(), Arc::clone(&refused_batches), &*environment.offload)
+        };
         let directories: Directories = Arc::new(options.directories.into_iter().map(host).collect());
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
@@ -246,6 +268,7 @@ impl ReplicaManager {
             recovery_threads_per_directory: options.recovery_threads_per_directory.max(1),
             hosted: ArcSwap::default(),
             hosting: PendingPartitions::default(),
+            refused_batches,
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
@@ -276,6 +299,10 @@ impl ReplicaManager {
 
     pub(crate) fn traffic(&self) -> &Traffic {
         &self.traffic
+    }
+
+    pub(crate) fn refused_batches(&self) -> &Mutex<RefusedBatches> {
+        &self.refused_batches
     }
 
     pub(crate) fn log_ends(&self) -> &LogEnds {

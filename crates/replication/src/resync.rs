@@ -2,9 +2,11 @@
 //!
 //! The follower fetches from the start of the leader's log into a second log, so that the leader sees an ordinary
 //! follower that is far behind. The old log stays unchanged until the copy has all committed records, and is what an
-//! unclean election finds. A resync belongs to one leader epoch and is not stored: the old log ends before the gap, and
-//! meets it again after a restart. Only one that follows the truncation of compacted records, as after an unclean
-//! election, is then forgotten.
+//! unclean election finds. It is then set aside, because the gap may also be a loss of the leader.
+//!
+//! A resync belongs to one leader epoch and is not stored: the old log ends before the gap, and meets it again after a
+//! restart. Only a resync that follows the truncation of compacted records, as after an unclean election, is then
+//! forgotten.
 
 mod progress;
 
@@ -24,6 +26,7 @@ use self::progress::{Outcome, ResyncProgress};
 use crate::disk_reserve::resume_bytes;
 use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError, halfway};
 use crate::partition::{Partition, Role};
+use crate::truncated_records::TruncatedRetention;
 
 /// A copy that has run out of room begins again after this time at the latest, because the leader's log may have
 /// shrunk.
@@ -203,8 +206,14 @@ impl Partition {
     /// Checks that the copy leaves room for producers. Its final size is unknown, so it gives way only when it gets
     /// there.
     fn check_room_for_copy(&self, copied_bytes: u64, new_bytes: u64) -> Result<(), FollowingError> {
-        let space = self.environment.disk.space(self.directory().path())?;
+        let mut space = self.environment.disk.space(self.directory().path())?;
         let required_bytes = resume_bytes(space.total_bytes) + new_bytes;
+        let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
+        if missing_bytes > 0 && self.directory().truncated_bytes() > 0 {
+            // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
+            self.directory().delete_truncated(&self.environment, TruncatedRetention::default(), missing_bytes);
+            space = self.environment.disk.space(self.directory().path())?;
+        }
         if space.usable_bytes >= required_bytes {
             return Ok(());
         }
@@ -226,11 +235,11 @@ impl Partition {
         let operation = directory.operation();
         copy.raise_log_start_offset(fetched.bounds.log_start_offset)?;
         copy.close_reporting(|| operation.advance())?;
-        let unique = hex::encode(self.environment.randomness.uuid().0);
+        let now_ms = self.environment.clock.now_ms();
+        let random = self.environment.randomness.below(u64::MAX);
         let old_folder = self.as_follower(fetched.leader_epoch, |log| {
-            // If the process ends between the two renamings, no start deletes a folder with this suffix.
-            let old_folder = directory.log_directory().set_aside(topic_partition, &unique, "stray")?;
-            log.replace_with(copy, &old_folder, self.topic_id(), self.environment.clock.now_ms()).map_err(halfway)?;
+            let old_folder = directory.log_directory().set_aside_for_replacement(topic_partition, now_ms, random)?;
+            log.replace_with(copy, &old_folder, self.topic_id(), now_ms).map_err(halfway)?;
             directory.log_directory().sync_names().map_err(halfway)?;
             self.flushes.on_truncated(Offset(0));
             let high_watermark = fetched.bounds.high_watermark.min(self.reader().log_end_offset());
@@ -243,15 +252,7 @@ impl Partition {
         directory.high_watermark_moved();
         let (size_bytes, log_end_offset) = (self.reader().size_bytes(), self.reader().log_end_offset().0);
         tracing::info!(%topic_partition, size_bytes, log_end_offset, "replaced a log with its new copy");
-        let disk = Arc::clone(&self.environment.disk);
-        // With this name, the next start deletes what is left of it.
-        let deleted = old_folder.with_extension(format!("{unique}-delete"));
-        let old_folder = disk.rename(&old_folder, &deleted).map_or(old_folder, |()| deleted);
-        directory.pools().deletions.spawn(Box::new(move || {
-            if let Err(error) = disk.remove_directory_all(&old_folder) {
-                tracing::warn!(path = %old_folder.display(), %error, "cannot delete a log that was replaced");
-            }
-        }));
+        self.keep_replaced_log(&old_folder);
         Ok(())
     }
 }

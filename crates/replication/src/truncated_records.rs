@@ -4,10 +4,14 @@
 //! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
 //! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
 //!
+//! A follower that gives up its whole log keeps it, too. It cannot tell whether its leader has compacted or deleted the
+//! records in between, or has lost them.
+//!
 //! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
 //! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
 
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -24,7 +28,8 @@ use crate::partition::Partition;
 
 /// How long a broker distrusts the limits of a rebuilt quorum, from each start on.
 const STALE_LIMITS_TIME: Duration = Duration::from_hours(24);
-/// Expired records leave one in this many bytes of the disk free, for moves and for the copy of a diverged tail.
+/// Expired records and replaced logs leave one in this many bytes of the disk free, for moves and for the copy of a
+/// diverged tail.
 const FREE_BESIDE_EXPIRED: u64 = 10;
 
 /// The limits for the truncated records of one log directory. `None` is no limit.
@@ -95,18 +100,58 @@ impl Partition {
         let KeptTruncation { path, kept_bytes, .. } = keeper.kept();
         directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
         if *kept_bytes > 0 {
-            tracing::warn!(
-                %topic_partition,
-                size_bytes = kept_bytes,
-                path = %path.display(),
-                "set aside expired records, because the rebuilt quorum may have former limits: check the topic's retention"
-            );
+            self.warn_of_stale_limits(path, *kept_bytes);
         }
         removed
     }
 
-    /// Truncates the log of this follower to `end`. Blocks.
-    pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset, cause: TruncationCause) -> io::Result<()> {
+    fn warn_of_stale_limits(&self, folder: &Path, size_bytes: u64) {
+        tracing::warn!(
+            topic_partition = %self.topic_partition(),
+            size_bytes,
+            path = %folder.display(),
+            "set aside expired records, because the rebuilt quorum may have former limits: check the topic's retention"
+        );
+    }
+
+    /// Sets the log of this follower aside, and continues with an empty one at `start`. Blocks.
+    pub(crate) fn restart_log(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
+        let (directory, topic_partition) = (self.directory(), self.topic_partition());
+        // Stale limits may have moved the leader's start past records that only this replica has.
+        let cause =
+            if self.may_have_stale_limits() { TruncationCause::Retention } else { TruncationCause::Replacement };
+        let _changing = directory.truncated().changing.lock();
+        let now_ms = self.environment.clock.now_ms();
+        let random = self.environment.randomness.below(u64::MAX);
+        let mut keeper = directory.log_directory().truncation_keeper(topic_partition, cause, now_ms, random, 0);
+        let restarted = log.restart_and_keep(start, now_ms, &mut keeper);
+        let KeptTruncation { path, kept_bytes, .. } = keeper.kept();
+        directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
+        if *kept_bytes > 0 && cause == TruncationCause::Retention {
+            self.warn_of_stale_limits(path, *kept_bytes);
+        } else if *kept_bytes > 0 {
+            tracing::info!(%topic_partition, size_bytes = kept_bytes, path = %path.display(), "set aside a replaced log");
+        }
+        restarted
+    }
+
+    /// Keeps the log in `folder`, which its new copy has replaced, within the limits for truncated records. Blocks.
+    pub(crate) fn keep_replaced_log(&self, folder: &Path) {
+        let (directory, topic_partition, path) = (self.directory(), self.topic_partition(), folder.display());
+        let _changing = directory.truncated().changing.lock();
+        match directory.log_directory().keep_replaced(folder) {
+            Ok(size_bytes) => {
+                directory.truncated().size_bytes.fetch_add(size_bytes, Ordering::Relaxed);
+                tracing::info!(%topic_partition, size_bytes, %path, "set aside a replaced log");
+            }
+            Err(error) => {
+                tracing::warn!(%topic_partition, %path, %error, "a replaced log may stay until you delete it")
+            }
+        }
+    }
+
+    /// Truncates the log of this follower to `end`, because the leader lacks the records from there on. Blocks.
+    pub(crate) fn truncate_log(&self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
         let (before, high_watermark) = (self.reader().log_end_offset(), self.high_watermark());
         let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
         if end >= before || (was_in_sync && end >= high_watermark) {
@@ -121,7 +166,7 @@ impl Partition {
             0 => u64::MAX,
             total_bytes => space.usable_bytes.saturating_sub(resume_bytes(total_bytes)),
         };
-        let (now_ms, random) = (clock.now_ms(), randomness.below(u64::MAX));
+        let (cause, now_ms, random) = (TruncationCause::Divergence, clock.now_ms(), randomness.below(u64::MAX));
         let mut keeper =
             directory.log_directory().truncation_keeper(topic_partition, cause, now_ms, random, room_bytes);
         let truncated = log.truncate_and_keep(end, Some(&mut keeper));
@@ -157,7 +202,7 @@ impl HostedDirectory {
     }
 
     /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free.
-    /// Those that had expired go first. Blocks.
+    /// Replaced logs go first, and then the records that had expired. Blocks.
     pub(crate) fn delete_truncated(
         &self,
         environment: &Environment,
@@ -173,7 +218,7 @@ impl HostedDirectory {
             let expired_excess = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
             for folder in folders {
                 let missing_bytes = match folder.cause {
-                    TruncationCause::Retention => missing_bytes.max(expired_excess),
+                    TruncationCause::Replacement | TruncationCause::Retention => missing_bytes.max(expired_excess),
                     TruncationCause::Divergence => missing_bytes,
                 };
                 let age_ms = u64::try_from(environment.clock.now_ms() - folder.truncated_at_ms).unwrap_or(0);
@@ -189,7 +234,11 @@ impl HostedDirectory {
                 environment.disk.remove_directory_all(&folder.path)?;
                 self.truncated().size_bytes.fetch_sub(folder.size_bytes, Ordering::Relaxed);
                 let (path, size_bytes) = (folder.path.display(), folder.size_bytes);
-                tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
+                if folder.cause == TruncationCause::Replacement {
+                    tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
+                } else {
+                    tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
+                }
             }
             io::Result::Ok(())
         };

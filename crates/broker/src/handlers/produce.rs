@@ -10,13 +10,13 @@ use bytes::Bytes;
 use dohle_log::{AppendError, LogAppendInfo};
 use dohle_metadata::Image;
 use dohle_model::{PartitionIndex, TopicId};
-use dohle_network::{CloseReason, Connection, Outcome, Response};
+use dohle_network::{CloseReason, Outcome, Response};
 use dohle_protocol::produce::{PartitionOutcome, ProducePartition, ProduceTopic, ProduceView, encode_response};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
-use dohle_replication::{AppendCompletion, Partition, ProduceError, RequiredAcks, TopicCount};
+use dohle_replication::{AppendCompletion, Partition, ProduceError, RequestedTopic, RequiredAcks, TopicCount};
 use dohle_security::Operation;
 use tokio::time::timeout;
 
@@ -95,7 +95,6 @@ pub(crate) fn handle<'a>(
     let mut view = super::read(context, body, ProduceView::read)?;
     view.merge_repeated();
     let now_ms = context.broker.environment.clock.now_ms();
-    let follows_request = follows_request(context.connection, &view);
     let mut checks = Vec::with_capacity(view.partitions.len());
     let denied_id = context.access.as_ref().and_then(|access| denied_transactional_id(access, &view));
     let mut rest = view.partitions.iter_mut();
@@ -132,7 +131,7 @@ pub(crate) fn handle<'a>(
                 });
             }
             verify_transaction(context, view.transactional_id.as_deref(), &mut checked, turn).await;
-            queue(context, view, checked, follows_request, turn)
+            queue(context, view, checked, turn)
         })));
     }
     let checked = checks.into_iter().map(|check| {
@@ -141,14 +140,7 @@ pub(crate) fn handle<'a>(
             Batch::Large(..) => unreachable!("there are no large batches"),
         })
     });
-    Ok(Validation::Done(queue(context, view, checked.collect(), follows_request, turn)))
-}
-
-/// Whether the producer of a request has sent an earlier one on this connection. A request that is refused counts, too.
-fn follows_request(connection: &Connection, view: &ProduceView) -> bool {
-    let header = view.partitions.iter().find_map(|partition| BatchHeader::decode(partition.records.as_ref()?).ok());
-    let producer_id = header.filter(BatchHeader::has_producer_id).map(|header| header.producer_id);
-    producer_id.is_some_and(|id| connection.replace_producer_id(id) == id)
+    Ok(Validation::Done(queue(context, view, checked.collect(), turn)))
 }
 
 /// The error if the client may not write to a topic. Without a name, the id is unknown, which the client learns.
@@ -201,6 +193,9 @@ async fn verify_transaction(
     let errors = request.ask(&context.broker.verifications, &valid).await;
     for (check, error) in checked.iter_mut().filter(|check| check.is_ok()).zip(errors) {
         if error != ErrorCode::None {
+            if let Ok((partition, batch)) = check {
+                partition.note_refusal(&batch.header, error);
+            }
             let message = match error {
                 ErrorCode::InvalidTxnState => Some("Partition was not added to the transaction".to_owned()),
                 ErrorCode::NotEnoughReplicas => {
@@ -224,7 +219,6 @@ fn queue(
     context: &RequestContext<'_>,
     view: ProduceView,
     mut checked: Vec<BatchResult<ValidatedBatch>>,
-    follows_request: bool,
     turn: &mut ProduceTurn,
 ) -> Outcome {
     let ProduceView { acks, timeout_ms, topics, partitions, .. } = view;
@@ -241,8 +235,7 @@ fn queue(
     let appends = checked
         .into_iter()
         .map(|result| {
-            let (partition, mut batch) = result?;
-            batch.follows_request = follows_request;
+            let (partition, batch) = result?;
             partition.enqueue_append(batch, required_acks, &completion, queued, None);
             turn.touch(&partition);
             queued += 1;
@@ -310,7 +303,10 @@ fn check(
     } else {
         context.partition(topic.name(), index)
     };
-    let partition = found.map_err(refuse)?;
+    // Missing records are treated like an empty batch.
+    let records = asked.records.take().unwrap_or_default();
+    let partition =
+        found.inspect_err(|error| note_not_hosted(context, topic, index, &records, *error)).map_err(refuse)?;
     if !matches!(acks, NO_ACKS | LEADER_ACKS | ALL_ACKS) {
         return Err(refuse(ErrorCode::InvalidRequiredAcks));
     }
@@ -318,11 +314,9 @@ fn check(
     if name.is_internal() && context.header.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(refuse(ErrorCode::InvalidTopicException));
     }
-    // Missing records are treated like an empty batch.
-    let records = asked.records.take().unwrap_or_default();
     if let Err(error) = partition.check_leadership(None) {
         if let Ok(header) = BatchHeader::decode(&records) {
-            partition.note_refusal(&header, &ProduceError::NotLeader);
+            partition.note_refusal(&header, error.error_code());
         }
         return Err(refuse(error.error_code()));
     }
@@ -332,6 +326,23 @@ fn check(
         Some(Err(error)) => Err(invalid(error, &partition)),
         None => Ok((partition, Batch::Large(records, rules))),
     }
+}
+
+/// The partition may be hosted before the producer's next batch arrives, which must not overtake this one.
+fn note_not_hosted(
+    context: &RequestContext<'_>,
+    topic: &ProduceTopic,
+    index: PartitionIndex,
+    records: &[u8],
+    error: ErrorCode,
+) {
+    let Ok(header) = BatchHeader::decode(records) else { return };
+    let topic = if context.header.api_version >= TOPIC_IDS_FROM {
+        RequestedTopic::Id(TopicId(topic.id))
+    } else {
+        RequestedTopic::Name(topic.name().into())
+    };
+    context.broker.replicas.note_refusal(topic, index, &header, error);
 }
 
 fn invalid(error: ValidationError, partition: &Partition) -> PartitionOutcome {
@@ -372,6 +383,7 @@ fn not_appended(error: &ProduceError, partition: &Partition, version: i16) -> Pa
         ProduceError::TimedOut { appended: None }
         | ProduceError::NotLeader
         | ProduceError::NotHosted
+        | ProduceError::BehindRefusedBatch(_)
         | ProduceError::Storage(_) => failed,
     }
 }

@@ -190,10 +190,11 @@ fn batch_does_not_overtake_one_that_came_before_its_topic() {
         let mut client = world.connect();
         let first = produce(&mut client, TOPIC, ALL, idempotent(5, 0, 0)).await;
         assert_eq!(first.error_code, code(ErrorCode::UnknownTopicOrPartition));
+        produce(&mut client, "another", ALL, idempotent(6, 0, 0)).await;
         world.connect().create_topic(TOPIC, 1, &[]).await.unwrap();
         let again = code(ErrorCode::NotLeaderOrFollower);
-        // Producer 6 has expired. Its first request on the connection has nothing to overtake.
-        for (id, sequence, expected) in [(5, 2, (again, -1)), (5, 0, (0, 0)), (5, 2, (0, 2)), (6, 40, (0, 4))] {
+        // Producer 6 has expired, and has nothing to overtake.
+        for (id, sequence, expected) in [(6, 40, (0, 0)), (5, 2, (again, -1)), (5, 0, (0, 2)), (5, 2, (0, 4))] {
             let result = produce(&mut client, TOPIC, ALL, idempotent(id, 0, sequence)).await;
             assert_eq!((result.error_code, result.base_offset), expected, "producer {id} sequence {sequence}");
         }

@@ -54,11 +54,10 @@ impl FetcherTask {
         partition.end_log_change();
         match done {
             _ if is_replaced => NextStep::Replaced,
-            // A truncation waits for the disk, so it is not for this thread either.
-            None | Some(Err(FollowingError::UnconfirmedEnd | FollowingError::UncomparableEnd)) => {
+            // A restart of the log waits for the disk, so it is not for this thread either.
+            None | Some(Err(FollowingError::UncomparableEnd)) => {
                 self.change_in(&*partition.directory().pools().appends, partition, move |partition| {
                     match partition.environment.workers.measure(|| partition.append_as_follower(&fetched)) {
-                        Err(FollowingError::UnconfirmedEnd) => partition.refetch_last_batch(fetched.leader_epoch),
                         Err(FollowingError::UncomparableEnd) => {
                             partition.restart_as_follower(fetched.leader_epoch, fetched.bounds.log_start_offset)
                         }
@@ -92,11 +91,9 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
     match done {
         // A partition that was overtaken may already follow the same leader in a new epoch.
         Ok(()) | Err(FollowingError::Overtaken) => NextStep::Fetch,
-        Err(
-            error @ (FollowingError::UnconfirmedEnd
-            | FollowingError::UncomparableEnd
-            | FollowingError::NoRoomForResync { .. }),
-        ) => NextStep::Later(error.to_string()),
+        Err(error @ (FollowingError::UncomparableEnd | FollowingError::NoRoomForResync { .. })) => {
+            NextStep::Later(error.to_string())
+        }
         // Already reported for the whole log directory.
         Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
             NextStep::Later(error.to_string())

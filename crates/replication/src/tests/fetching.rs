@@ -9,6 +9,7 @@ use dohle_config::{ServerConfig, TopicConfig};
 use dohle_log::{OpenFiles, OpenOptions, PartitionLog};
 use dohle_model::{BrokerEpoch, BrokerId, Offset, PartitionIndex, TopicId, TopicPartition, Uuid};
 use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use dohle_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest,
     FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -30,6 +31,8 @@ use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::TopicTraffic;
 
 pub(super) const LEADER: BrokerId = BrokerId(2);
+/// What the leader answers if it is asked for the end of its log.
+const LEADER_END: i64 = 100;
 
 /// A fetch that the test answers.
 pub(super) type Asked = (FetchRequest, oneshot::Sender<FetchResponse>);
@@ -55,10 +58,16 @@ impl Peers for Leader {
         &self,
         _leader: BrokerId,
         _lane: usize,
-        _request: ListOffsetsRequest,
+        request: ListOffsetsRequest,
         _deadline: Instant,
     ) -> BoxFuture<'_, Result<ListOffsetsResponse, PeerError>> {
-        Box::pin(async { Err(PeerError("this leader only answers fetches".to_owned())) })
+        let topic = &request.topics[0];
+        if topic.partitions[0].timestamp != -1 {
+            return Box::pin(async { Err(PeerError("this leader only tells the end of its log".to_owned())) });
+        }
+        let partitions = vec![ListOffsetsPartitionResponse { offset: LEADER_END, ..Default::default() }];
+        let topics = vec![ListOffsetsTopicResponse { name: topic.name.clone(), partitions }];
+        Box::pin(async { Ok(ListOffsetsResponse { topics, ..Default::default() }) })
     }
 
     fn fetch_log_state(
@@ -332,4 +341,29 @@ async fn partition_is_not_fetched_while_a_pool_appends_to_it() {
     answer.send(FetchResponse::default()).unwrap();
     let (request, _answer) = next(&mut requests).await;
     assert!(fetch_offsets(&request).contains(&(slow.partition.topic_id().0, 1)), "{request:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
+    // The batches that the leader's file has, one by one or in one response, and the end of the follower's log.
+    let cases: [(&[i64], i64); 5] =
+        [(&[0, 1, 65_538, 3], 2), (&[0, 1, 6, 3], 2), (&[0, 1, 65_538], 2), (&[0, 1, 6, 7], 8), (&[0, 1, 6], 7)];
+    for (offsets, expected_end) in cases {
+        let fixture = fixture(config());
+        let (fetchers, mut requests) = fetchers(&fixture);
+        let partition = &fixture.partition;
+        follow(partition, 1);
+        fetchers.assign(partition, Some(LEADER));
+        for _ in 0..5 {
+            let (request, answer) = next(&mut requests).await;
+            let fetch_offset = request.topics[0].partitions[0].fetch_offset;
+            let batches = offsets.iter().skip_while(|offset| **offset < fetch_offset);
+            let records: Vec<u8> = batches.flat_map(|offset| copied(*offset, 1, "v")).collect();
+            answer.send(response(partition, Some(records.into()))).unwrap();
+        }
+        drop(next(&mut requests).await);
+        assert_eq!(end(partition), Offset(expected_end), "{offsets:?}");
+        let failure = fetchers.failure(partition, LEADER).map(|(_, reason)| reason);
+        assert_eq!(failure.is_some_and(|it| it.contains("at offset 2 has a damaged offset")), expected_end == 2);
+    }
 }

@@ -7,14 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_config::TopicConfig;
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
-use dohle_protocol::record_batch::BatchBuilder;
-use dohle_protocol::transactions::TransactionCheck;
-use dohle_protocol::validation::ValidatedBatch;
 use dohle_seams::OffloadExt;
 use dohle_seams::live::ThreadPool;
 
 use super::{append, batch, end, fetched, fixture, lead, start_append};
-use crate::append_completion::{AppendCompletion, AppendResult, ProduceError};
+use crate::append_completion::{AppendCompletion, ProduceError};
 use crate::append_queue::RequiredAcks;
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
@@ -62,36 +59,6 @@ async fn resigning_leader_notifies_waiting_requests() {
     assert!(matches!(partition.check_leadership(None), Err(PartitionError::NotLeader)));
     assert!(matches!(append(partition, "b", RequiredAcks::Leader).await, Err(ProduceError::NotLeader)));
     assert_eq!(end(partition), Offset(1), "only a leader appends");
-}
-
-/// Appends a record of an idempotent producer.
-fn append_numbered(partition: &Partition, sequence: i32) -> AppendResult {
-    let mut builder = BatchBuilder::default().producer(7, 0, sequence);
-    builder.record(1, None, Some(b"v"), &[]);
-    let completion = AppendCompletion::new(1);
-    let batch = ValidatedBatch::own(builder.build(), TransactionCheck::Nothing).unwrap();
-    partition.enqueue_append(batch, RequiredAcks::Leader, &completion, 0, None);
-    partition.drain_appends();
-    completion.take_results().remove(0)
-}
-
-#[tokio::test(start_paused = true)]
-async fn batch_that_overtakes_one_refused_before_the_leadership_is_refused_like_it() {
-    let fixture = fixture(TopicConfig::default());
-    let partition = &fixture.partition;
-    lead(partition, &[1, 2], &[1, 2], 1);
-    append_numbered(partition, 0).unwrap();
-    assert!(matches!(append_numbered(partition, 2), Err(ProduceError::Append(_))), "a gap");
-    follow(partition, 2);
-    // Here, 1 is refused without reaching the partition.
-    lead(partition, &[1, 2], &[1, 2], 3);
-    assert!(matches!(append_numbered(partition, 2), Err(ProduceError::NotLeader)), "1 is sent again");
-    append_numbered(partition, 1).unwrap();
-    assert!(matches!(append_numbered(partition, 3), Err(ProduceError::Append(_))), "a gap");
-    follow(partition, 4);
-    lead(partition, &[1, 2], &[1, 2], 5);
-    tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(matches!(append_numbered(partition, 3), Err(ProduceError::Append(_))), "2 does not come any more");
 }
 
 #[tokio::test(start_paused = true)]

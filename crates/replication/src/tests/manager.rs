@@ -340,6 +340,40 @@ async fn strays_are_set_aside_not_deleted() {
     assert_eq!((folders.len(), strays), (3, 2), "{folders:?}");
 }
 
+/// On a disk that ignores case, the name of the second topic leads to the folder of the first.
+#[tokio::test(start_paused = true)]
+async fn folder_with_the_id_of_an_existing_topic_is_not_taken_for_a_stray() {
+    let (disk, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata(Arc::default());
+    let mut manager = start(&environment, &["/a"], &metadata.0).await;
+    manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
+    let signature = disk.read_to_end(Path::new("/a/orders-0/partition.metadata")).unwrap();
+    disk.create_directories(Path::new("/a/Orders-0")).unwrap();
+    disk.replace_file(Path::new("/a/Orders-0/partition.metadata"), &signature).unwrap();
+    manager.apply(&metadata.change(&topic("Orders", 2, 1)), || ()).await;
+    for when in ["while it runs", "after a restart"] {
+        assert!(manager.topic("orders").is_some() && manager.topic("Orders").is_none(), "{when}");
+        assert_eq!(folders_in(&disk, "/a"), ["Orders-0", "orders-0"], "{when}");
+        manager.shutdown(1).await;
+        drop(manager);
+        manager = start(&environment, &["/a"], &metadata.0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_log_of_a_partition_under_another_name_refuses_the_start() {
+    let (disk, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata(Arc::default());
+    let manager = start(&environment, &["/a"], &metadata.0).await;
+    manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
+    manager.shutdown(1).await;
+    drop(manager);
+    disk.rename(Path::new("/a/orders-0"), Path::new("/a/saved-0")).unwrap();
+    let refusal = try_start(&environment, &["/a"], Vec::new(), &metadata.0).await.unwrap_err();
+    assert!(matches!(refusal, StartError::Unexplained { .. }), "{refusal}");
+    assert_eq!(folders_in(&disk, "/a"), ["saved-0"]);
+}
+
 /// All files below `/a`, by name, with their content.
 fn files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();

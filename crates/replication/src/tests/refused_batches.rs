@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_model::{BrokerId, PartitionEpoch};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex};
 use dohle_protocol::ErrorCode::{self, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber};
 use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::transactions::TransactionCheck;
@@ -11,9 +11,12 @@ use dohle_protocol::validation::ValidatedBatch;
 use tokio::time::advance;
 
 use super::leadership::follow;
+use super::manager::{FOLDERS, Metadata, id, new_world, start, topic};
 use super::{Fixture, fixture, lead};
 use crate::append_completion::AppendCompletion;
 use crate::append_queue::RequiredAcks;
+use crate::partition::Partition;
+use crate::refused_batches::RequestedTopic;
 
 fn batch((id, epoch): (i64, i16), sequence: i32) -> ValidatedBatch {
     let mut builder = BatchBuilder::default().producer(id, epoch, sequence);
@@ -22,24 +25,18 @@ fn batch((id, epoch): (i64, i16), sequence: i32) -> ValidatedBatch {
 }
 
 /// Appends batches in one write, and returns their offsets.
-fn write(fixture: &Fixture, batches: impl ExactSizeIterator<Item = ValidatedBatch>) -> Vec<Result<i64, ErrorCode>> {
+fn write(partition: &Partition, batches: impl ExactSizeIterator<Item = ValidatedBatch>) -> Vec<Result<i64, ErrorCode>> {
     let completion = AppendCompletion::new(batches.len());
     for (index, batch) in batches.enumerate() {
-        fixture.partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, index, None);
+        partition.enqueue_append(batch, RequiredAcks::AllToldEarly, &completion, index, None);
     }
-    fixture.partition.drain_appends();
+    partition.drain_appends();
     let results = completion.take_results().into_iter();
     results.map(|result| result.map(|it| it.base_offset.0).map_err(|error| error.error_code())).collect()
 }
 
 fn send_as(fixture: &Fixture, producer: (i64, i16), sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
-    write(fixture, sequences.iter().map(|sequence| batch(producer, *sequence)))
-}
-
-/// Sends batches whose connection has carried requests of their producer before.
-fn send_behind(fixture: &Fixture, producer: (i64, i16), sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
-    let behind = |sequence: &i32| ValidatedBatch { follows_request: true, ..batch(producer, *sequence) };
-    write(fixture, sequences.iter().map(behind))
+    write(&fixture.partition, sequences.iter().map(|sequence| batch(producer, *sequence)))
 }
 
 fn send(fixture: &Fixture, sequences: &[i32]) -> Vec<Result<i64, ErrorCode>> {
@@ -114,43 +111,58 @@ async fn refusals_of_a_follower_and_of_a_full_disk_count_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_producer_waits_for_a_predecessor_whose_refusal_was_not_noted() {
-    let fixture = recovered(&[], &[]).await;
-    assert_eq!(send_behind(&fixture, (7, 0), &[1, 2]), [Err(NotLeaderOrFollower); 2]);
-    assert_eq!(send_behind(&fixture, (7, 0), &[3]), [Err(NotLeaderOrFollower)]);
-    assert_eq!(send_behind(&fixture, (7, 0), &[0, 1, 2, 3]), [Ok(0), Ok(1), Ok(2), Ok(3)]);
-    assert_eq!(send_behind(&fixture, (7, 0), &[5]), [Err(OutOfOrderSequenceNumber)], "it is known now");
-    assert_eq!(send_behind(&fixture, (8, 0), &[0, 1]), [Ok(4), Ok(5)], "the first batch is in the same write");
-}
-
-#[tokio::test(start_paused = true)]
-async fn expired_producer_continues_with_its_first_retry() {
-    let fixture = recovered(&[], &[]).await;
-    assert_eq!(send_behind(&fixture, (7, 0), &[40, 41]), [Err(NotLeaderOrFollower); 2]);
-    assert_eq!(send_behind(&fixture, (7, 0), &[40, 41]), [Ok(0), Ok(1)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn refusal_in_an_earlier_epoch_does_not_make_a_batch_a_retry() {
-    let fixture = recovered(&[], &[5]).await;
-    assert_eq!(send_behind(&fixture, (7, 1), &[1, 0, 1]), [Err(NotLeaderOrFollower), Ok(0), Ok(1)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn unknown_producer_is_accepted_if_its_refusal_cannot_be_remembered() {
-    let fixture = recovered(&[], &[]).await;
-    for id in 0..10_000 {
-        assert_eq!(send_behind(&fixture, (id, 0), &[1]), [Err(NotLeaderOrFollower)]);
-    }
-    assert_eq!(send_behind(&fixture, (10_000, 0), &[1]), [Ok(0)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn gap_at_a_new_leader_holds_up_later_batches_beyond_its_first_seconds() {
-    let fixture = recovered(&[0], &[]).await;
+async fn producer_without_a_failed_batch_gets_the_answer_of_kafka() {
+    let fixture = recovered(&[], &[0]).await;
+    assert_eq!(send_as(&fixture, (8, 0), &[40, 41]), [Ok(0), Ok(1)], "it has expired");
     follow(&fixture.partition, 2);
     lead(&fixture.partition, &[1, 2], &[1, 2], 3);
-    assert_eq!(send(&fixture, &[2]), [Err(NotLeaderOrFollower)]);
-    advance(Duration::from_secs(3)).await;
-    assert_eq!(send(&fixture, &[3, 1, 2, 3]), [Err(NotLeaderOrFollower), Ok(1), Ok(2), Ok(3)]);
+    assert_eq!(send_as(&fixture, (8, 0), &[43]), [Err(OutOfOrderSequenceNumber)], "a gap at a new leader");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_that_waited_for_its_commit_holds_up_later_ones_only_if_it_was_truncated() {
+    for (kept, expected) in [(0, [Err(NotLeaderOrFollower), Ok(0), Ok(1)]), (1, [Ok(1), Ok(0), Ok(1)])] {
+        let fixture = recovered(&[], &[]).await;
+        let (partition, undecided) = (&fixture.partition, AppendCompletion::new(1));
+        partition.enqueue_append(batch((7, 0), 0), RequiredAcks::All, &undecided, 0, None);
+        partition.drain_appends();
+        // The request's timeout does not end the wait of its batch.
+        undecided.expire();
+        follow(partition, 2);
+        partition.truncate_as_follower(LeaderEpoch(2), || Offset(kept)).unwrap();
+        lead(partition, &[1, 2], &[1, 2], 3);
+        assert_eq!(send(&fixture, &[1, 0, 1]), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_from_before_the_partition_was_hosted_counts_by_name_and_by_id() {
+    let ((_, environment), mut metadata) = (new_world(&FOLDERS), Metadata::default());
+    let manager = start(&environment, &FOLDERS, &metadata.0).await;
+    let refusals = [
+        (1, RequestedTopic::Name("t".into()), 0, ErrorCode::UnknownTopicOrPartition),
+        (2, RequestedTopic::Id(id(1)), 0, ErrorCode::UnknownTopicId),
+        (3, RequestedTopic::Name("other".into()), 0, ErrorCode::UnknownTopicOrPartition),
+        (4, RequestedTopic::Id(id(1)), 1, NotLeaderOrFollower),
+        (5, RequestedTopic::Id(id(1)), 0, ErrorCode::TopicAuthorizationFailed),
+    ];
+    for (producer_id, topic, index, error) in refusals {
+        manager.note_refusal(topic, PartitionIndex(index), &batch((producer_id, 0), 0).header, error);
+    }
+    manager.apply(&metadata.change(&topic("t", 1, 1)), || {}).await;
+    let partition = manager.partitions().remove(0);
+    let second_batches = (1..6).map(|producer_id| batch((producer_id.into(), 0), 1));
+    let expected = [Err(NotLeaderOrFollower), Err(NotLeaderOrFollower), Ok(0), Ok(1), Ok(2)];
+    assert_eq!(write(&partition, second_batches), expected);
+    assert_eq!(write(&partition, [0, 1].into_iter().map(|sequence| batch((1, 0), sequence))), [Ok(3), Ok(4)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_is_accepted_if_the_refusal_before_it_cannot_be_remembered() {
+    let fixture = recovered(&[], &[]).await;
+    for id in 0..=10_000 {
+        fixture.partition.note_refusal(&batch((id, 0), 0).header, NotEnoughReplicas);
+    }
+    assert_eq!(send_as(&fixture, (9_999, 0), &[1]), [Err(NotEnoughReplicas)]);
+    assert_eq!(send_as(&fixture, (10_000, 0), &[1]), [Ok(0)]);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_config::{CleanupPolicy, TopicConfig};
-use dohle_log::{CompactedTransactions, KeyMemory, Waiting, batch_headers};
+use dohle_log::{CompactedTransactions, KeyMemory, TruncationCause, Waiting, batch_headers};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchBuilder, records};
 use dohle_protocol::transactions::TransactionCheck;
@@ -168,6 +168,15 @@ impl Pair {
         offsets
     }
 
+    /// The folders with records that the follower has set aside, each with its number of batches.
+    fn set_aside(&self) -> Vec<(TruncationCause, usize)> {
+        let Fixture { disk, directory, .. } = &self.follower;
+        let folders = directory.log_directory().truncated_folders().unwrap();
+        assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.size_bytes).sum::<u64>());
+        let first_segment = |folder: &Path| disk.read_to_end(&folder.join(format!("{:020}.log", 0))).unwrap();
+        folders.iter().map(|folder| (folder.cause, batch_headers(&first_segment(&folder.path)).count())).collect()
+    }
+
     fn has_copy(&self) -> bool {
         self.follower.disk.facts(Path::new(COPY)).unwrap().is_some()
     }
@@ -182,8 +191,7 @@ async fn follower_that_has_missed_a_tombstone_keeps_its_log_until_it_has_a_new_o
         assert!(pair.follower.partition.check_readable(None).is_err(), "consumers go to the leader");
         assert_eq!(pair.answer(99).await, if program == Program::Dohle { &[5][..] } else { &[5, 0, 2, 3] });
         assert_eq!(keys(&pair.follower.partition), "b c d z");
-        let folders = pair.follower.disk.list(Path::new("/data")).unwrap();
-        assert_eq!(folders.iter().filter(|entry| entry.is_directory).count(), 1, "{folders:?}");
+        assert_eq!(pair.set_aside(), [(TruncationCause::Replacement, 3)]);
     }
 }
 
@@ -303,4 +311,51 @@ async fn log_that_has_diverged_within_a_gap_of_the_leader_is_replaced() {
     let mut pair = Pair::new(&leader, Program::Dohle, follower);
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "a b z");
+    assert_eq!(pair.set_aside(), [(TruncationCause::Replacement, 2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_leader_keeps_a_last_batch_that_its_successor_has() {
+    let (leader, follower) = (fixture(config()).partition, fixture(config()));
+    lead(&follower.partition, &[1, 2], &[1, 2], 0);
+    write(&follower.partition, "a b");
+    write(&leader, "a b");
+    lead(&leader, &[1], &[1], 1);
+    write(&leader, "c");
+    let mut pair = Pair::new(&leader, Program::Dohle, follower);
+    assert_eq!(pair.answer(99).await, [2, 1, 2]);
+    assert_eq!((keys(&pair.follower.partition).as_str(), pair.set_aside()), ("a b c", Vec::new()));
+}
+
+/// For a follower, a segment that its leader has lost looks like one that compaction has emptied.
+#[tokio::test(start_paused = true)]
+async fn gap_replaces_a_log_only_if_the_topic_is_known_to_have_been_compacted() {
+    for (was_compacted, expected_keys, replaced_logs) in [(false, "a b c d z", 0), (true, "b c d z", 1)] {
+        let (leader, follower) = (fixture(config()).partition, fixture(config()));
+        write(&leader, "a b c z -a d");
+        expire_tombstones(&leader).await;
+        write(&follower.partition, "a b c");
+        if was_compacted {
+            compact(&follower.partition)
+        } else {
+            write(&follower.partition, "z")
+        }
+        follower.partition.set_config(Arc::new(TopicConfig { retention_ms: -1, ..TopicConfig::default() }));
+        let mut pair = Pair::new(&leader, Program::Dohle, follower);
+        pair.answer(if was_compacted { 99 } else { 2 }).await;
+        assert_eq!(end(&pair.follower.partition), end(&leader));
+        assert_eq!((keys(&pair.follower.partition).as_str(), pair.set_aside().len()), (expected_keys, replaced_logs));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_log_gives_way_to_the_next_copy() {
+    let mut pair = Pair::after_absence(Program::Dohle, 1).await;
+    pair.answer(99).await;
+    write(&pair.leader, "-b");
+    sleep(DELETES_RETAINED_FOR).await;
+    expire_tombstones(&pair.leader).await;
+    pair.follower.disk.set_capacity_bytes(Some(pair.follower.disk.used_bytes() + 50));
+    pair.answer(4).await;
+    assert_eq!(pair.set_aside(), []);
 }

@@ -25,7 +25,7 @@ async fn ten_records() -> Fixture {
 }
 
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
-    partition.truncate_log(&mut partition.lock_log(), Offset(offset), TruncationCause::Divergence).unwrap();
+    partition.truncate_log(&mut partition.lock_log(), Offset(offset)).unwrap();
     assert_eq!(end(partition), Offset(offset));
 }
 
@@ -118,18 +118,22 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_keeps_its_log_from_before_a_rebuild_if_the_start_of_the_leader_has_passed_it() {
-    let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
-    fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
-    fixture.partition.follow(FollowedLeader {
-        leader: BrokerId(2),
-        leader_epoch,
-        retains_deletes: true,
-        was_in_sync: false,
-    });
-    fixture.partition.restart_as_follower(leader_epoch, Offset(20)).unwrap();
-    assert_eq!((end(&fixture.partition), kept(&fixture).concat()), (Offset(20), (0..10).collect()));
-    assert_eq!(fixture.directory.log_directory().truncated_folders().unwrap()[0].cause, TruncationCause::Retention);
+async fn follower_sets_its_log_aside_if_the_start_of_the_leader_has_passed_it() {
+    for (rebuilt_at, cause) in [(1, TruncationCause::Retention), (0, TruncationCause::Replacement)] {
+        let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
+        fixture.directory.truncated().note_rebuild(LeaderEpoch(rebuilt_at));
+        fixture.partition.delete_records(Some(Offset(3))).unwrap();
+        fixture.partition.follow(FollowedLeader {
+            leader: BrokerId(2),
+            leader_epoch,
+            retains_deletes: true,
+            was_in_sync: false,
+        });
+        fixture.partition.restart_as_follower(leader_epoch, Offset(20)).unwrap();
+        fixture.disk.power_loss();
+        assert_eq!((end(&fixture.partition), kept(&fixture).concat()), (Offset(20), (3..10).collect()));
+        assert_eq!(fixture.directory.log_directory().truncated_folders().unwrap()[0].cause, cause);
+    }
 }
 
 #[tokio::test(start_paused = true)]
