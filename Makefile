@@ -43,8 +43,9 @@ BUILD := cargo build --profile quick --locked --package dohle --package dohle-be
 LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console storage tools)
 # The broker of the packages, which takes longer to build because it is optimised across crates.
 DIST := $(PRODUCTS)/dist/dohle
-# Builds a program that comes with the tests.
-BUILD_FOR_TESTS := CARGO_INCREMENTAL=$${CARGO_INCREMENTAL:-0} cargo build --locked --workspace
+# Builds the programs that come with the integration tests. Asking for a small test gives their dependencies the features that they have
+# in `make test`, so that nothing is compiled twice.
+BUILD_FOR_TESTS := CARGO_INCREMENTAL=$${CARGO_INCREMENTAL:-0} cargo test --locked --workspace --no-run --test version
 BENCH := $(CARGO_TARGET_DIR)/quick/dohle-bench
 BENCH_OUT := $(CARGO_TARGET_DIR)/bench
 # Arguments for the broker: make run ARGS="--listen 0.0.0.0:9092"
@@ -154,14 +155,19 @@ simulate-mirroring: setup ## Simulate a mirror between two faulty clusters, with
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)
 	SEED=$(or $(SEED),0) cargo test --locked --package dohle-fuzzing --test equal_meaning -- --ignored
 
-lint: setup-clients ## Check formatting, lints, types, documentation, and the licences, sources and duplicates of dependencies
+lint: lint-code rustdoc ## Check formatting, lints, types, documentation, and the licences, sources and duplicates of dependencies
+
+.PHONY: lint-code rustdoc
+lint-code: setup-clients
 	cargo fmt --all --check
 	scripts/cargo-program cargo-deny --locked check licenses sources bans
 	cargo clippy --locked --workspace --all-targets -- --deny warnings
-	RUSTDOC="$(CURDIR)/scripts/rustdoc" RUSTDOCFLAGS="--deny warnings" \
-		cargo doc --locked --workspace --no-deps --document-private-items
 	@scripts/setup linters
 	scripts/lint
+
+rustdoc: setup-clients
+	RUSTDOC="$(CURDIR)/scripts/rustdoc" RUSTDOCFLAGS="--deny warnings" \
+		cargo doc --locked --workspace --no-deps --document-private-items
 
 .PHONY: book
 book: ## Build the manual as a book with search, and check its links
@@ -174,6 +180,10 @@ advisories: ## Look up the dependencies in RustSec's database of vulnerabilities
 	scripts/cargo-program cargo-deny --locked check advisories
 
 verify: lint test ## Run lint, and test with the long tests, which every change must pass
+
+.PHONY: ci
+ci: ## Run all checks of CI, also those that take turns there (needs root, and all toolchains)
+	.ci/run all
 
 fix: setup-clients ## Format the code, and apply automatic fixes of the linter
 	cargo fmt --all
@@ -190,24 +200,24 @@ ledger: ## Generate docs/compatibility.md
 	scripts/conformance ledger
 
 differential: setup-clients quick ## Compare all answers with those of an Apache Kafka (ARGS="--newest", "--api Fetch", "--verbose", ...)
-	$(BUILD_FOR_TESTS) --bin differential
+	$(BUILD_FOR_TESTS)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/differential" $(ARGS)
 
 failover: setup-clients quick ## Measure how long partitions are without service when a broker dies (ARGS="--kinds kill --rounds 20", see --help)
-	$(BUILD_FOR_TESTS) --bin failover
+	$(BUILD_FOR_TESTS)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/failover" --out "$(CARGO_TARGET_DIR)/failover" $(ARGS)
 
 upgrade: setup-clients quick ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
-	$(BUILD_FOR_TESTS) --bin failover
+	$(BUILD_FOR_TESTS)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/failover" upgrade $(if $(FROM),--from '$(FROM)') --out "$(CARGO_TARGET_DIR)/upgrade" $(ARGS)
 
 .PHONY: soak
 soak: setup-clients $(if $(DOHLE_BIN),,quick) ## Run everything at once under random faults, and look for losses and growth (MINUTES, SEED, FROM=another build, ARGS=--help)
 	@scripts/setup soak || echo "The soak says what it leaves out." >&2
-	$(BUILD_FOR_TESTS) --bin soak --bin librdkafka-driver
+	$(BUILD_FOR_TESTS)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/soak" --minutes $(MINUTES) $(if $(SEED),--seed $(SEED)) $(if $(FROM),--from '$(FROM)') \
 		--out "$(CARGO_TARGET_DIR)/soak" $(ARGS)

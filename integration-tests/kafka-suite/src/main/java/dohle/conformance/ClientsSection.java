@@ -26,7 +26,7 @@ final class ClientsSection {
         StringBuilder text = new StringBuilder("""
             ## Client families
 
-            For every change, the project's own tests play these scenarios with each client library. All of them also pass over
+            In CI, the project's own tests play these scenarios with each client library. All of them also pass over
             `SASL_SSL` with SCRAM and over mutual TLS, with ACLs: `make test FILTER="::secured-by --include-ignored"`.
 
             """);

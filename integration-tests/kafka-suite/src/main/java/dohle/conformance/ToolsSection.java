@@ -39,7 +39,7 @@ final class ToolsSection {
             ## Console tools
 
             The published command-line tools of Apache Kafka 4.4.0. *Tested*: the project's own tests run the tool
-            against a broker for every change. The counts are those of the tool's integration tests in `kafka-tools`.
+            against a broker in CI. The counts are those of the tool's integration tests in `kafka-tools`.
 
             | Tool | Tested | Pass on Kafka | Pass on Dohle |
             | --- | :-: | --: | --: |
