@@ -99,9 +99,17 @@ impl Formatter {
     }
 }
 
+/// The JSON of a value as the tools of Kafka 4.4 print it.
+pub(crate) fn in_kafkas_form(log: CoordinatorLog, json: String) -> String {
+    // They skip this field, which is newer than they are. It is the last one.
+    let known = json.rsplit_once(r#","lastProducerEpoch":"#).filter(|_| log == CoordinatorLog::Transaction);
+    let without_newer_field = known.map(|(known, _)| format!("{known}}}"));
+    with_status_name(log, without_newer_field.unwrap_or(json))
+}
+
 /// Replaces the number of a transaction's status by its name in the JSON of a value. An unknown number becomes a
 /// string.
-pub(crate) fn with_status_name(log: CoordinatorLog, json: String) -> String {
+fn with_status_name(log: CoordinatorLog, json: String) -> String {
     // No string precedes this field, so its first occurrence is the real one.
     const FIELD: &str = r#""transactionStatus":"#;
     const NAMES: [&str; 8] = [
@@ -131,7 +139,7 @@ fn coordinator_json(log: CoordinatorLog, kinds: &[i16], record: &ConsumerRecord)
     let value = match &record.value {
         Some(value) => {
             let (version, data) = record_type.value_json(value, Embedded::Base64)?;
-            format!(r#"{{"version":{version},"data":{}}}"#, with_status_name(log, data))
+            format!(r#"{{"version":{version},"data":{}}}"#, in_kafkas_form(log, data))
         }
         None => "null".to_owned(),
     };

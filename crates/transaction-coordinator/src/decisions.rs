@@ -36,6 +36,9 @@ pub(crate) enum Decision {
     /// Decide again when the current transaction has ended.
     AwaitCompletion,
     Fail(ErrorCode),
+    /// Store this state again, and fail once that is committed. A coordinator that was replaced cannot commit it, so it
+    /// answers with a transient error instead of a fatal one.
+    FailIfCurrent(ErrorCode, TransactionMetadata),
 }
 
 impl Decision {
@@ -207,8 +210,12 @@ fn end(
             None => Decision::Reply(OperationResult::NeedsProducerId, None),
         };
     }
-    // A client may end a transaction to which nothing was added, and gets a new epoch for it. A replaced coordinator
-    // that has missed the transaction cannot commit that, so its client gets a transient error (KAFKA-21181).
+    // A client may abort a transaction to which nothing was added, and gets a new epoch for it. A commit shows that
+    // this coordinator has missed the transaction, or has lost it in a power cut. Kafka confirms such a commit since
+    // KAFKA-21181, although no partition gets a marker.
+    if known.state != TransactionState::Ongoing && is_commit {
+        return Decision::FailIfCurrent(ErrorCode::InvalidTxnState, known.clone());
+    }
     match new_producer_id {
         _ if !current.is_exhausted() => Decision::changed(known.decided(is_commit, client_version, -1, now_ms)),
         Some(id) => Decision::changed(known.decided(is_commit, client_version, id, now_ms)),

@@ -201,6 +201,11 @@ impl TransactionShard {
                 }
                 Decision::AwaitCompletion => waiting.push(request),
                 Decision::Fail(error) => effects.reply(request.responder, Err(error)),
+                Decision::FailIfCurrent(error, same) => {
+                    effects.reply(request.responder, Err(error));
+                    must_wait = true;
+                    draft = Some(same);
+                }
             }
         }
         if draft.is_some() {

@@ -108,7 +108,7 @@ fn of_coordinator(log: CoordinatorLog, key: &Bytes, record: &Record) -> Result<T
     let key = Some(format!(r#"{{"type":"{kind}","data":{}}}"#, record_type.key_json(&mut key)?));
     let Some(value) = &record.value else { return Ok((key, Some("<DELETE>".to_owned()))) };
     let (version, data) = record_type.value_json(value, Embedded::Json)?;
-    let data = crate::formatter::with_status_name(log, data);
+    let data = crate::formatter::in_kafkas_form(log, data);
     Ok((key, Some(format!(r#"{{"version":"{version}","data":{data}}}"#))))
 }
 

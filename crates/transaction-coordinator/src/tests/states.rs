@@ -50,7 +50,8 @@ fn outcome(decision: Decision) -> String {
         Decision::Fail(ErrorCode::ProducerFenced) => "fenced".to_owned(),
         Decision::Fail(ErrorCode::InvalidTxnState) => "bad state".to_owned(),
         Decision::Fail(ErrorCode::InvalidProducerIdMapping) => "bad id".to_owned(),
-        Decision::Fail(other) => panic!("{other:?}"),
+        Decision::FailIfCurrent(ErrorCode::InvalidTxnState, _) => "bad, if current".to_owned(),
+        Decision::Fail(other) | Decision::FailIfCurrent(other, _) => panic!("{other:?}"),
     }
 }
 
@@ -64,7 +65,7 @@ fn every_state_answers_every_request_as_kafka_does() {
         (
             "commit",
             end(CURRENT, true, 2),
-            ["PrepareCommit 6", "PrepareCommit 6", "PrepareCommit 6", "PrepareCommit 6", "busy"],
+            ["bad, if current", "PrepareCommit 6", "bad, if current", "bad, if current", "busy"],
         ),
         (
             "abort",
@@ -167,7 +168,8 @@ fn new_id_follows_the_last_epoch() {
         let complete = decided.completed(0);
         assert_eq!(complete.producer, ProducerIdAndEpoch { id: SPARE_ID, epoch: 0 });
         assert_eq!(outcome(end_last(is_commit)(None).decide(Some(&complete), 2, 0)), "epoch 0");
-        assert_eq!(outcome(end_last(!is_commit)(None).decide(Some(&complete), 2, 0)), "bad state");
+        let contradiction = if is_commit { "bad state" } else { "fenced" };
+        assert_eq!(outcome(end_last(!is_commit)(None).decide(Some(&complete), 2, 0)), contradiction);
         assert_eq!(outcome(continued(None).decide(Some(&complete), 2, 0)), "Empty 0");
     }
 
