@@ -13,7 +13,7 @@ use dohle_protocol::records::metadata::mirror_record::CopyEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord};
 use dohle_security::Acl;
 
-use super::grants::{foreign_topic, is_part_of_copy};
+use super::grants::{foreign_topic, is_part_for_foreign_topic};
 use super::{Change, Mirror, invalid};
 use crate::access_changes::create_acls;
 use crate::config_changes::checked_records;
@@ -46,9 +46,11 @@ pub(super) fn change(
         return Err(invalid("It has been set in this cluster."));
     }
     let mut records = match copy {
+        // The topic keeps what applies to it already. That is no copy, so the source has no further say about it.
+        MirrorCopy::Acl(acl) if value.is_some() && is_part_for_foreign_topic(image, name, acl) => {
+            return add_acl(context, acl);
+        }
         MirrorCopy::Acl(acl) if value.is_some() => match foreign_topic(image, name, acl) {
-            // The topic keeps a right that it has. It is no copy, so the source has no further say about it.
-            Some(_) if is_part_of_copy(image, name, acl) => return add_acl(context, acl),
             Some(topic) => return Err(invalid(format!("It covers the topic {}, which is new here.", topic.name))),
             None => add_acl(context, acl)?,
         },

@@ -38,13 +38,14 @@ pub(super) fn foreign_topic<'a>(image: &'a Image, mirror: &str, acl: &'a Acl) ->
     granted_topics(image, acl).find(|topic| !belongs_to(image, topic, mirror))
 }
 
-/// Whether `acl` is for one topic, on which a wider ACL that the mirror has copied grants the same.
-pub(super) fn is_part_of_copy(image: &Image, mirror: &str, acl: &Acl) -> bool {
+/// Whether `acl` is for one topic outside of a mirror, for which a wider ACL that the mirror has copied says the same.
+pub(super) fn is_part_for_foreign_topic(image: &Image, mirror: &str, acl: &Acl) -> bool {
+    let is_foreign = image.topic(&acl.name).is_some_and(|topic| !belongs_to(image, topic, mirror));
     let is_wider_copy = |other: &Acl| {
         let narrowed = Acl { pattern: PatternType::Literal, name: acl.name.clone(), ..other.clone() };
         other != acl && narrowed == *acl && image.mirrors().has_copied(mirror, &MirrorCopy::Acl(other.clone()).key())
     };
-    acl.name != "*" && image.acls().for_resource(ResourceType::Topic, &acl.name).any(is_wider_copy)
+    is_foreign && image.acls().for_resource(ResourceType::Topic, &acl.name).any(is_wider_copy)
 }
 
 /// Whether a grant is for a prefix of which a topic was cut over. Its users create their further topics here.

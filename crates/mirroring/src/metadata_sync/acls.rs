@@ -64,6 +64,13 @@ fn is_denial(acl: &Acl) -> bool {
     acl.permission == Permission::Deny
 }
 
+/// The ACLs that say the same as one for a prefix, for each shorter prefix and for `*`.
+fn wider_acls(acl: &Acl) -> impl Iterator<Item = Acl> {
+    let prefixes = (1..acl.name.len()).filter_map(|end| acl.name.get(..end));
+    let for_prefixes = prefixes.map(|start| Names { start, is_prefix: true }.narrow(acl));
+    for_prefixes.chain([Names::one(ANY).narrow(acl)])
+}
+
 fn is_for_topics(acl: &&Acl) -> bool {
     acl.resource == ResourceType::Topic
 }
@@ -237,9 +244,17 @@ impl Round<'_> {
         // A narrowed denial also has to cover the grants for topics that do not exist yet.
         let parts: BTreeSet<_> = own.iter().copied().filter(takes_new_acls).chain(topics.mirrored.clone()).collect();
         let may_be_open = !self.target.config.denies_without_acls();
+        // Where a grant of the source stays for other topics, its denials must reach these, too.
+        let is_staying_grant =
+            |acl: &&Acl| may_be_open && !is_denial(acl) && copied.contains(acl) && present.contains(acl);
+        let staying = source.iter().filter(is_for_topics).filter(is_staying_grant).map(Names::of);
+        let staying: BTreeSet<_> = staying.filter(takes_new_acls).collect();
+        let parts_of_denials: BTreeSet<_> = parts.union(&staying).copied().collect();
         for acl in source.iter().filter(is_for_topics) {
             let names = Names::of(acl);
-            let fits = own.contains(&names) || (is_denial(acl) && names.has_prefix_in(&own));
+            let is_within_grants = names.has_prefix_in(&own) || names.has_prefix_in(&staying);
+            let fits = own.contains(&names) || (is_denial(acl) && is_within_grants);
+            let parts = if is_denial(acl) { &parts_of_denials } else { &parts };
             let must_stay_whole = is_denial(acl) || may_be_open || topics.has_moved(acl);
             let is_kept = present.contains(acl) && (fits || must_stay_whole || !copied.contains(acl));
             if is_kept && copied.contains(acl) && names.includes_any(&topics.foreign) {
@@ -257,14 +272,22 @@ impl Round<'_> {
                 }
                 continue;
             }
-            names.select(&parts).try_for_each(|part| wanted.insert(part.narrow(acl)))?;
-            if !names.includes_any(&parts) {
+            names.select(parts).try_for_each(|part| wanted.insert(part.narrow(acl)))?;
+            if !names.includes_any(parts) {
                 self.findings.add(Note, "ACLs for topics that do not follow the source are left out.");
             } else if names.is_prefix {
                 let copy = MirrorCopy::Acl(acl.clone());
                 let message =
                     format!("The {copy} is copied only for the mirror's topics. Add it here if others need it.");
                 self.findings.add(Warning, message);
+            }
+        }
+        // Such a denial was narrowed to a prefix that has belonged to the mirror, and now covers other topics, too.
+        let prefixed = copied.iter().filter(is_for_topics).filter(|acl| acl.pattern == PatternType::Prefixed);
+        for denial in prefixed.filter(|acl| is_denial(acl) && present.contains(acl)) {
+            let is_narrowed = |wider: Acl| source.contains(&wider) && !wanted.acls.contains(&wider);
+            if !wanted.acls.contains(denial) && wider_acls(denial).any(is_narrowed) {
+                wanted.insert(denial.clone())?;
             }
         }
         self.want_parts_of_removed_acls(copied, topics, wanted)
@@ -288,9 +311,14 @@ impl Round<'_> {
             opened.extend(topics.foreign.iter().filter(loses_all_acls).copied());
         }
         for acl in removed {
-            let foreign = if topics.has_moved(acl) { &topics.foreign } else { &opened };
-            let mut dependent = Names::of(acl).select(&topics.detached).chain(Names::of(acl).select(foreign));
-            dependent.try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
+            Names::of(acl).select(&topics.detached).try_for_each(|topic| wanted.insert(topic.narrow(acl)))?;
+            for topic in Names::of(acl).select(if topics.has_moved(acl) { &topics.foreign } else { &opened }) {
+                wanted.insert(topic.narrow(acl))?;
+                // The topic's own grant outlasts the source's ACLs, so the denials that limit it must, too.
+                let covering = present.for_resource(ResourceType::Topic, topic.start);
+                let mut denials = covering.filter(|it| is_denial(it) && copied.contains(it));
+                denials.try_for_each(|denial| wanted.insert(topic.narrow(denial)))?;
+            }
         }
         Ok(())
     }

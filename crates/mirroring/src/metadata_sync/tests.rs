@@ -403,6 +403,33 @@ fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
 }
 
 #[test]
+fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source_is_tidied_up() {
+    let cluster = Cluster::new(&[("topics.include", "a,o.*")]);
+    let acls = ["allow * read topic o~", "deny eve read topic *"];
+    cluster.settle(&source(&["a", "other"], &acls));
+    let topics = Some(vec![AlteredTopic { name: "other".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    cluster.create_own_topic();
+    cluster.settle(&source(&["a", "other"], &acls));
+    assert!(cluster.image().acls().contains(&acl("deny eve read topic o~")));
+    cluster.settle(&source(&["a", "other"], &[]));
+    let own = ["allow * read topic own", "deny eve read topic own"];
+    cluster.assert_acls(&[own, ["allow * read topic other", "deny eve read topic other"]].concat());
+}
+
+#[test]
+fn new_denial_reaches_the_topics_that_a_grant_has_come_to_cover() {
+    let (cluster, grant) = (Cluster::with(&[], true), "allow * read topic o~");
+    cluster.settle(&source(&["other"], &[grant]));
+    cluster.create_own_topic();
+    cluster.settle(&source(&["other"], &[grant, "deny eve read topic *", "deny dan read topic own"]));
+    let denials = ["deny eve read topic o~", "deny eve read topic other", "deny dan read topic own"];
+    cluster.assert_acls(&[&[grant], &denials[..]].concat());
+    cluster.settle(&source(&["other"], &[grant]));
+    cluster.assert_acls(&[grant]);
+}
+
+#[test]
 fn grant_has_one_mirror_even_if_two_have_added_it() {
     let (cluster, grant) = (Cluster::new(&[]), "allow bob read topic *");
     cluster.settle(&source(&[], &[grant]));
