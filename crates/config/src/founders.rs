@@ -111,6 +111,7 @@ mod tests {
             ("cluster.id=abc controller.quorum.founders=2@b:1", 3),
             ("controller.quorum.voters=1@a:1,2@b:1,3@c:1", 3),
             ("controller.quorum.bootstrap.servers=a:1,b:1,c:1", 3),
+            ("controller.quorum.bootstrap.servers=a:1 controller.quorum.auto.join.enable=true", 3),
             ("process.roles=broker controller.quorum.bootstrap.servers=a:1", 3),
             ("process.roles=broker controller.quorum.bootstrap.servers=a:1 offsets.topic.replication.factor=1", 1),
         ] {

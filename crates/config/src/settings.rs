@@ -188,7 +188,9 @@ impl Settings {
         let mut voters = list("controller.quorum.voters").chain(list(FOUNDERS));
         let is_only_voter = voters.all(|voter| parse_voter(voter).is_ok_and(|(id, ..)| Some(id) == node_id));
         // An address does not tell whose it is. A single one is usually that of a standalone controller itself.
-        has_both_roles && is_only_voter && list("controller.quorum.bootstrap.servers").count() <= 1
+        let has_several_addresses = list("controller.quorum.bootstrap.servers").count() > 1;
+        let joins_others = list("controller.quorum.auto.join.enable").any(|it| it.eq_ignore_ascii_case("true"));
+        has_both_roles && is_only_voter && !has_several_addresses && !joins_others
     }
 
     /// Sets a property and replaces what sources of a lower rank set under any name for the same setting: with
