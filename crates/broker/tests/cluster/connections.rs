@@ -73,9 +73,14 @@ fn request_is_sent_again_if_the_controller_dies_before_it_answers() {
         cluster.kill(dead);
         others.for_each(|id| cluster.resume(id));
         let error = cluster.run(async move { answer.await.unwrap() });
-        // As with Kafka, the second attempt may meet the topic that the first one has created.
-        let is_there = [ErrorCode::None, ErrorCode::TopicAlreadyExists].map(ErrorCode::code).contains(&error);
-        assert!(is_there, "after the death of node {dead}: error {error}");
+        // If the second attempt meets the topic, nobody knows whether the first one has created it.
+        let is_true = [ErrorCode::None, ErrorCode::RequestTimedOut].map(ErrorCode::code).contains(&error);
+        assert!(is_true, "after the death of node {dead}: error {error}");
+        let network = Arc::clone(&cluster.network);
+        let again = cluster.run(async move {
+            connect(&network, BROKER).await.unwrap().try_to_create_topic(&format!("asked-{dead}"), 1, 1, &[]).await
+        });
+        assert_eq!(again.unwrap().0, ErrorCode::TopicAlreadyExists.code(), "after the death of node {dead}");
         cluster.start(&[dead]);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
 pub use dohle_protocol::messages::add_raft_voter_request::Listener as RaftVoterEndpoint;
 use dohle_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 pub use dohle_protocol::messages::describe_quorum_response::ReplicaState;
@@ -86,17 +87,25 @@ impl Admin {
             listeners: endpoints.to_vec(),
             ..Default::default()
         };
-        let added =
-            cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()));
-        added.await.map(drop)
+        let added = cluster
+            .ask(Route::Any, &request, |it| check_unless_timed_out(it.error_code, it.error_message.as_deref()))
+            .await?;
+        ClientError::check(added.error_code, added.error_message.as_deref())
     }
 
     /// Takes the vote from a controller.
     pub async fn remove_raft_voter(&self, id: i32, directory_id: Uuid) -> Result<(), ClientError> {
         let cluster = self.cluster.operation("removeRaftVoter");
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: id, voter_directory_id: directory_id };
-        let removed =
-            cluster.ask(Route::Any, &request, |it| ClientError::check(it.error_code, it.error_message.as_deref()));
-        removed.await.map(drop)
+        let removed = cluster
+            .ask(Route::Any, &request, |it| check_unless_timed_out(it.error_code, it.error_message.as_deref()))
+            .await?;
+        ClientError::check(removed.error_code, removed.error_message.as_deref())
     }
+}
+
+/// Keeps a change of the voters from being repeated after a timeout. It may have been made, and the second attempt
+/// would then report that as an error.
+fn check_unless_timed_out(code: i16, message: Option<&str>) -> Result<(), ClientError> {
+    if code == ErrorCode::RequestTimedOut.code() { Ok(()) } else { ClientError::check(code, message) }
 }
