@@ -226,15 +226,20 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Like [`Self::restart_at`], and hands the segments that still had readable records to `keeper`. Copies nothing.
+    /// Like [`Self::restart_at`], and hands the segments with records from `kept_from` on to `keeper`. Copies nothing.
     ///
     /// # Errors
     /// Those of [`Self::restart_at`].
-    pub fn restart_and_keep(&mut self, offset: Offset, now_ms: i64, keeper: &mut TruncationKeeper) -> io::Result<()> {
+    pub fn restart_and_keep(
+        &mut self,
+        offset: Offset,
+        now_ms: i64,
+        kept_from: Offset,
+        keeper: &mut TruncationKeeper,
+    ) -> io::Result<()> {
         let segments = self.reader.segments.load_full();
-        let start = self.reader.log_start_offset();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > start))?;
+        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > kept_from))?;
         self.restart_at(offset, now_ms)
     }
 

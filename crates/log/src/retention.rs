@@ -51,14 +51,7 @@ impl PartitionLog {
         keeper: Option<&mut TruncationKeeper>,
     ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
-        let config = &self.config;
-        let is_uploaded = config.remote_storage_enable && !config.remote_log_copy_disable;
-        let limits = if config.cleanup_policy.delete && !is_uploaded && !self.reader.has_remote_records() {
-            Limits { size_bytes: config.retention_bytes, age_ms: config.retention_ms, is_local: false }
-        } else {
-            Limits { size_bytes: -1, age_ms: -1, is_local: false }
-        };
-        let mut count = self.deletable(&segments, limits, high_watermark, now_ms)?;
+        let mut count = self.deletable(&segments, self.retention_limits(), high_watermark, now_ms)?;
         if count == 0 {
             return Ok(RemovedFiles::default());
         }
@@ -85,6 +78,52 @@ impl PartitionLog {
             tracing::warn!(topic_partition = %self.topic_partition, %error, "cannot write the leader epochs");
         }
         self.remove_oldest(count, keeper.map(|keeper| (keeper, former_start)))
+    }
+
+    fn retention_limits(&self) -> Limits {
+        let config = &self.config;
+        let is_uploaded = config.remote_storage_enable && !config.remote_log_copy_disable;
+        if config.cleanup_policy.delete && !is_uploaded && !self.reader.has_remote_records() {
+            Limits { size_bytes: config.retention_bytes, age_ms: config.retention_ms, is_local: false }
+        } else {
+            Limits { size_bytes: -1, age_ms: -1, is_local: false }
+        }
+    }
+
+    /// The first offset that neither the log start offset nor the topic's retention would remove. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn retained_start(&self, now_ms: i64) -> io::Result<Offset> {
+        let (segments, end) = (self.reader.segments.load_full(), self.reader.log_end_offset());
+        let expired = self.deletable(&segments, self.retention_limits(), end, now_ms)?;
+        let first_retained = segments.get(expired).map_or(end, |segment| segment.base_offset());
+        Ok(first_retained.max(self.reader.log_start_offset()))
+    }
+
+    /// Whether a log start offset of `start` would make a sealed segment deletable that still has readable records.
+    #[must_use]
+    pub fn would_lose_segment_at(&self, start: Offset) -> bool {
+        let present_start = self.reader.log_start_offset();
+        let segments = self.reader.segments.load();
+        let mut ends = segments[1..].iter().map(|next| next.base_offset());
+        ends.find(|end| *end > present_start).is_some_and(|end| end <= start)
+    }
+
+    /// Raises the log start offset, and removes the sealed segments below it at once. `keeper` gets those with records
+    /// from `kept_from` on. The other files are renamed; the caller must delete them. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn raise_start_and_keep(
+        &mut self,
+        start: Offset,
+        kept_from: Offset,
+        keeper: &mut TruncationKeeper,
+    ) -> io::Result<RemovedFiles> {
+        self.raise_log_start_offset(start)?;
+        let count = self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= start);
+        self.remove_oldest(count, Some((keeper, kept_from)))
     }
 
     /// The offset below which local retention has no use for the segments. If that includes the active one, the log is

@@ -90,9 +90,12 @@ pub(crate) enum FollowingError {
     /// The log could not be changed.
     #[error(transparent)]
     Append(#[from] FollowError),
-    /// The log is unchanged, and [`Partition::restart_as_follower`] has to follow.
+    /// The log is unchanged, and [`Partition::append_or_adopt_start`] has to follow.
     #[error("the leader has deleted the records with which the end of this log could be compared")]
     UncomparableEnd,
+    /// The log is unchanged, and [`Partition::append_or_adopt_start`] has to follow.
+    #[error("the log of the new leader begins behind segments of this one")]
+    UnexplainedStart,
     /// The disk cannot hold the old log and its new copy.
     #[error("the compacted partition has to be copied anew, which needs at least {needed_bytes} free bytes")]
     NoRoomForResync { needed_bytes: u64 },
@@ -193,15 +196,16 @@ impl Partition {
             // A response without records usually writes nothing, and must not pass for progress of the disk.
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
-            self.check_against_leader_start(bounds.log_start_offset)?;
-            if !self.may_append(fetched) {
-                if self.is_known_as_compacted(records) {
-                    self.lags.store(true, Ordering::Relaxed);
-                    let offsets = bounds.log_start_offset..start.plus(1);
-                    self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
-                    return Ok(false);
-                }
+            self.check_against_leader_start(log, bounds.log_start_offset)?;
+            let has_gap = has_gap(records, start);
+            let may_append = self.may_append(fetched, has_gap);
+            if has_gap && !self.is_known_as_compacted(records) {
                 self.warn_of_unexplained_gap();
+            } else if !may_append {
+                self.lags.store(true, Ordering::Relaxed);
+                let offsets = bounds.log_start_offset..start.plus(1);
+                self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
+                return Ok(false);
             }
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
                 // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
@@ -241,6 +245,24 @@ impl Partition {
         Ok(())
     }
 
+    /// Like [`Self::append_as_follower`], and gives up what lies before the start of a new leader's log. Blocks.
+    pub(crate) fn append_or_adopt_start(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
+        let (leader_epoch, start) = (fetched.leader_epoch, fetched.bounds.log_start_offset);
+        match self.environment.workers.measure(|| self.append_as_follower(fetched)) {
+            Err(FollowingError::UncomparableEnd) => self.restart_as_follower(leader_epoch, start),
+            Err(FollowingError::UnexplainedStart) => {
+                self.as_follower(leader_epoch, |log| {
+                    self.adopt_unexplained_start(log, start).map_err(halfway)?;
+                    // Only committed records are deleted.
+                    self.high_watermark.fetch_max(self.reader().log_start_offset().0, Ordering::SeqCst);
+                    Ok(())
+                })?;
+                self.append_as_follower(fetched)
+            }
+            done => done,
+        }
+    }
+
     /// Appends the records to the log of this partition, or to its new copy.
     pub(crate) fn append_fetched(
         &self,
@@ -270,8 +292,10 @@ impl Partition {
             && reader.latest_epoch() != Some(follower.followed.leader_epoch)
     }
 
-    /// Refuses the first response of a leader if this log has an uncomparable end. To be called under the log's lock.
-    fn check_against_leader_start(&self, leader_start: Offset) -> Result<(), FollowingError> {
+    /// Refuses the first response of a leader if this log has an uncomparable end, or segments below the leader's
+    /// start. That leader may have lost its first segments. Later, it moves its start only by retention and
+    /// DeleteRecords.
+    fn check_against_leader_start(&self, log: &PartitionLog, leader_start: Offset) -> Result<(), FollowingError> {
         if self.role.read().follower().is_none_or(|follower| follower.is_start_checked) {
             return Ok(());
         }
@@ -279,15 +303,18 @@ impl Partition {
             if self.has_uncomparable_end(follower, leader_start) {
                 return Err(FollowingError::UncomparableEnd);
             }
+            // The start of a tiered log follows the bucket.
+            if log.would_lose_segment_at(leader_start) && !self.reader().was_tiered() {
+                return Err(FollowingError::UnexplainedStart);
+            }
             follower.is_start_checked = true;
         }
         Ok(())
     }
 
     /// Whether the records have no gap, or one that cannot hide anything that this log needs. Updates the [`GapLease`].
-    fn may_append(&self, fetched: &FetchedRecords) -> bool {
+    fn may_append(&self, fetched: &FetchedRecords, has_gap: bool) -> bool {
         let (reader, end) = (self.reader(), self.reader().log_end_offset());
-        let has_gap = has_gap(&fetched.records, end);
         if !has_gap && fetched.bounds.high_watermark <= end {
             // This is the path of every follower that is in sync.
             return true;

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::find_doubtful_batch;
+use dohle_log::{batch_headers, find_doubtful_batch};
 use dohle_model::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
 use dohle_protocol::messages::fetch_request::{FetchPartition, ReplicaState};
 use dohle_protocol::messages::fetch_response::PartitionData;
@@ -37,7 +37,7 @@ use plan::{FetchPlan, Obstacles, Planner};
 
 use crate::fetch_session::PartitionKey;
 use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
-use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError, LeaderBounds};
+use crate::following::{Destination, FetchedRecords, FollowerPosition, LeaderBounds};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::throttle::Throttle;
@@ -45,6 +45,9 @@ use crate::throttle::Throttle;
 /// The delay before a partition is fetched again after its first error in a row. It doubles up to
 /// `replica.fetch.backoff.ms`: at first the leader is likely to apply the same metadata as this broker, only later.
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+/// A batch counts as damaged after so many errors in a row, which take about a second. Until then, this broker may only
+/// lack the metadata with its leader epoch.
+const FAILURES_UNTIL_REPORT: u32 = 7;
 /// The time for a waiting request to return by itself before it is given up for another partition.
 const GRACE: Duration = Duration::from_millis(5);
 /// How long a lane waits for flushes and other changes before it continues without their partitions. Most disks are
@@ -479,16 +482,13 @@ impl FetcherTask {
                 // Only committed records are deleted.
                 let bounds = LeaderBounds { high_watermark: start, log_start_offset: start };
                 let (offset, sent_at, records) = (position.offset, Instant::now(), Bytes::new());
-                match partition.append_as_follower(&FetchedRecords {
+                partition.append_or_adopt_start(&FetchedRecords {
                     leader_epoch: epoch,
                     offset,
                     sent_at,
                     records,
                     bounds,
-                }) {
-                    Err(FollowingError::UncomparableEnd) => partition.restart_as_follower(epoch, start),
-                    adopted => adopted,
-                }
+                })
             };
             self.change_in(&*partition.directory().pools().upkeep, partition, adopt);
         }
@@ -589,7 +589,8 @@ impl FetcherTask {
     /// beyond the leader's, be truncated, and take it again.
     ///
     /// # Errors
-    /// If that batch is the first one, or the leader does not tell where its log ends.
+    /// If that batch is the first one, if the log could take none for its leader epoch, or if the leader does not tell
+    /// where its log ends.
     async fn plausible_records(
         &self,
         partition: &Partition,
@@ -597,6 +598,16 @@ impl FetcherTask {
         answer: &PartitionData,
     ) -> Result<Bytes, PeerError> {
         let records = answer.records.clone().unwrap_or_default();
+        // The log takes the batches before one of a later epoch, while a resync takes a response as a whole.
+        let checked = if position.destination == Destination::Resync { usize::MAX } else { 1 };
+        let mut headers = batch_headers(&records).take(checked);
+        if let Some(header) = headers.find(|header| header.partition_leader_epoch > position.leader_epoch.0) {
+            let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+            let reason =
+                format!("the leader's batch at offset {offset} has the unknown or damaged leader epoch {epoch}");
+            return Err(self.report_damage(partition, &reason));
+        }
+        drop(headers);
         let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
         let is_plausible = if doubtful.is_contradicted {
             false
@@ -613,16 +624,20 @@ impl FetcherTask {
         if doubtful.position > 0 {
             return Ok(records.slice(..doubtful.position));
         }
-        let reason = format!(
-            "the leader's batch at offset {} has a damaged offset, and claims to end at {}. Elect another leader, and \
-             copy this one's replica anew",
-            doubtful.expected_offset, doubtful.last_offset
-        );
-        if !self.failures.contains_key(&partition.key()) {
-            let topic_partition = partition.topic_partition();
-            tracing::error!(%topic_partition, leader = %self.leader, error = reason, "cannot replicate a partition from its leader");
+        let (expected, last) = (doubtful.expected_offset, doubtful.last_offset);
+        let reason =
+            format!("the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}");
+        Err(self.report_damage(partition, &reason))
+    }
+
+    /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
+    fn report_damage(&self, partition: &Partition, reason: &str) -> PeerError {
+        let error = format!("{reason}. Elect another leader, and copy this one's replica anew");
+        if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
+            let (topic_partition, leader) = (partition.topic_partition(), self.leader);
+            tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
         }
-        Err(PeerError(reason))
+        PeerError(error)
     }
 
     /// Handles a fetch offset that is outside the leader's log. Looks up the leader's range, then truncates or restarts

@@ -142,8 +142,9 @@ pub enum StartError {
     /// The folder with the partition's name holds the log of another topic that exists.
     #[error(
         "the folder of {topic_partition} in {} holds the log of the topic {owner}, and stays as it is. A disk that \
-         ignores case cannot have two topics whose names differ only in case: delete the topic {}, and choose another name",
-        .directory.display(), .topic_partition.topic
+         ignores case cannot have two topics whose names differ only in case: delete the one that you do not need, and \
+         restart the node if this partition stays offline",
+        .directory.display()
     )]
     FolderTaken {
         /// The partition.

@@ -26,7 +26,6 @@ use self::progress::{Outcome, ResyncProgress};
 use crate::disk_reserve::resume_bytes;
 use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError, halfway};
 use crate::partition::{Partition, Role};
-use crate::truncated_records::TruncatedRetention;
 
 /// A copy that has run out of room begins again after this time at the latest, because the leader's log may have
 /// shrunk.
@@ -211,7 +210,7 @@ impl Partition {
         let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
         if missing_bytes > 0 && self.directory().truncated_bytes() > 0 {
             // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
-            self.directory().delete_truncated(&self.environment, TruncatedRetention::default(), missing_bytes);
+            self.directory().delete_replaced(&self.environment, missing_bytes)?;
             space = self.environment.disk.space(self.directory().path())?;
         }
         if space.usable_bytes >= required_bytes {

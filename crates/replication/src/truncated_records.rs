@@ -4,8 +4,8 @@
 //! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
 //! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
 //!
-//! A follower that gives up its whole log keeps it, too. It cannot tell whether its leader has compacted or deleted the
-//! records in between, or has lost them.
+//! A follower also keeps a log that it gives up as a whole, and the segments below the start of a new leader's log. It
+//! cannot tell whether that leader has compacted or deleted records, or has lost them.
 //!
 //! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
 //! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{KeptTruncation, PartitionLog, RemovedFiles, TruncationCause};
+use dohle_log::{KeptTruncation, PartitionLog, RemovedFiles, TruncatedFolder, TruncationCause, TruncationKeeper};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::{DiskSpace, Environment, RandomnessExt};
 use parking_lot::Mutex;
@@ -116,23 +116,62 @@ impl Partition {
 
     /// Sets the log of this follower aside, and continues with an empty one at `start`. Blocks.
     pub(crate) fn restart_log(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
-        let (directory, topic_partition) = (self.directory(), self.topic_partition());
-        // Stale limits may have moved the leader's start past records that only this replica has.
-        let cause =
-            if self.may_have_stale_limits() { TruncationCause::Retention } else { TruncationCause::Replacement };
-        let _changing = directory.truncated().changing.lock();
         let now_ms = self.environment.clock.now_ms();
+        self.give_up_records(log, |log, kept_from, keeper| log.restart_and_keep(start, now_ms, kept_from, keeper))
+    }
+
+    /// Adopts the log start offset of a new leader, and sets the segments below it aside. Blocks.
+    pub(crate) fn adopt_unexplained_start(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
+        let removed =
+            self.give_up_records(log, |log, kept_from, keeper| log.raise_start_and_keep(start, kept_from, keeper))?;
+        removed.0.iter().try_for_each(|file| self.environment.disk.remove_file(file))
+    }
+
+    /// Runs `remove`, which hands the segments with records from the given offset on to the keeper. Those are all that
+    /// this replica would not delete by its own retention.
+    fn give_up_records<T>(
+        &self,
+        log: &mut PartitionLog,
+        remove: impl FnOnce(&mut PartitionLog, Offset, &mut TruncationKeeper) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let (directory, topic_partition) = (self.directory(), self.topic_partition());
+        let now_ms = self.environment.clock.now_ms();
+        // Stale limits may have moved the leader's start past records that only this replica has.
+        let (cause, kept_from) = if self.may_have_stale_limits() {
+            (TruncationCause::Retention, self.reader().log_start_offset())
+        } else {
+            (TruncationCause::Replacement, log.retained_start(now_ms)?)
+        };
+        let _changing = directory.truncated().changing.lock();
         let random = self.environment.randomness.below(u64::MAX);
         let mut keeper = directory.log_directory().truncation_keeper(topic_partition, cause, now_ms, random, 0);
-        let restarted = log.restart_and_keep(start, now_ms, &mut keeper);
+        let removed = remove(log, kept_from, &mut keeper);
         let KeptTruncation { path, kept_bytes, .. } = keeper.kept();
         directory.truncated().size_bytes.fetch_add(*kept_bytes, Ordering::Relaxed);
-        if *kept_bytes > 0 && cause == TruncationCause::Retention {
-            self.warn_of_stale_limits(path, *kept_bytes);
-        } else if *kept_bytes > 0 {
-            tracing::info!(%topic_partition, size_bytes = kept_bytes, path = %path.display(), "set aside a replaced log");
+        if *kept_bytes > 0 {
+            self.report_given_up(cause, path, *kept_bytes);
         }
-        restarted
+        removed
+    }
+
+    fn report_given_up(&self, cause: TruncationCause, folder: &Path, size_bytes: u64) {
+        let (topic_partition, path) = (self.topic_partition(), folder.display());
+        // A replica in the ISR has taken part in every DeleteRecords, but replicas differ in what a size limit removes.
+        let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
+        let is_unexpected = was_in_sync && self.config().retention_bytes < 0;
+        if cause == TruncationCause::Retention {
+            self.warn_of_stale_limits(folder, size_bytes);
+        } else if is_unexpected {
+            tracing::warn!(
+                %topic_partition,
+                size_bytes,
+                %path,
+                "set aside unexpired records below the start of the new leader's log; unless they were deleted just \
+                 now, the leader has lost them, and they may be the last copy"
+            );
+        } else {
+            tracing::info!(%topic_partition, size_bytes, %path, "set aside records below the start of the leader's log");
+        }
     }
 
     /// Keeps the log in `folder`, which its new copy has replaced, within the limits for truncated records. Blocks.
@@ -201,6 +240,32 @@ impl HostedDirectory {
         self.truncated().size_bytes.load(Ordering::Relaxed)
     }
 
+    /// Deletes the oldest replaced logs until `missing_bytes` are free, and no other truncated records. Blocks.
+    pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) -> io::Result<()> {
+        let _changing = self.truncated().changing.lock();
+        let mut freed_bytes = 0;
+        for folder in self.log_directory().truncated_folders()? {
+            if folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes {
+                self.delete_folder(environment, &folder, "the new copy of a partition needs the room")?;
+                freed_bytes += folder.size_bytes;
+            }
+        }
+        Ok(())
+    }
+
+    fn delete_folder(&self, environment: &Environment, folder: &TruncatedFolder, reason: &str) -> io::Result<()> {
+        environment.disk.remove_directory_all(&folder.path)?;
+        let (path, size_bytes) = (folder.path.display(), folder.size_bytes);
+        // Only threads with the lock change the size.
+        self.truncated().size_bytes.store(self.truncated_bytes().saturating_sub(size_bytes), Ordering::Relaxed);
+        if folder.cause == TruncationCause::Replacement {
+            tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
+        } else {
+            tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
+        }
+        Ok(())
+    }
+
     /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free.
     /// Replaced logs go first, and then the records that had expired. Blocks.
     pub(crate) fn delete_truncated(
@@ -231,14 +296,7 @@ impl HostedDirectory {
                 } else {
                     continue;
                 };
-                environment.disk.remove_directory_all(&folder.path)?;
-                self.truncated().size_bytes.fetch_sub(folder.size_bytes, Ordering::Relaxed);
-                let (path, size_bytes) = (folder.path.display(), folder.size_bytes);
-                if folder.cause == TruncationCause::Replacement {
-                    tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
-                } else {
-                    tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
-                }
+                self.delete_folder(environment, &folder, reason)?;
             }
             io::Result::Ok(())
         };

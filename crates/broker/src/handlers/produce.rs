@@ -16,7 +16,9 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::validation::{ValidatedBatch, ValidationError, ValidationRules, validate_small};
 use dohle_protocol::{ApiKey, ErrorCode, VersionRange};
 use dohle_quotas::throttle_time_ms;
-use dohle_replication::{AppendCompletion, Partition, ProduceError, RequestedTopic, RequiredAcks, TopicCount};
+use dohle_replication::{
+    AppendCompletion, Partition, PartitionError, ProduceError, RequestedTopic, RequiredAcks, TopicCount,
+};
 use dohle_security::Operation;
 use tokio::time::timeout;
 
@@ -315,10 +317,16 @@ fn check(
         return Err(refuse(ErrorCode::InvalidTopicException));
     }
     if let Err(error) = partition.check_leadership(None) {
+        // It was hosted a moment ago. If its topic was deleted, the next request learns that.
+        let error = if matches!(error, PartitionError::NotHosted) {
+            ErrorCode::NotLeaderOrFollower
+        } else {
+            error.error_code()
+        };
         if let Ok(header) = BatchHeader::decode(&records) {
-            partition.note_refusal(&header, error.error_code());
+            partition.note_refusal(&header, error);
         }
-        return Err(refuse(error.error_code()));
+        return Err(refuse(error));
     }
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
@@ -359,8 +367,10 @@ fn invalid(error: ValidationError, partition: &Partition) -> PartitionOutcome {
     if error.as_a_whole { refused } else { with_log_start(refused, partition) }
 }
 
-fn not_appended(error: &ProduceError, partition: &Partition, version: i16) -> PartitionOutcome {
+fn not_appended(error: &ProduceError, partition: &Partition, image: &Image, version: i16) -> PartitionOutcome {
     let code = match error {
+        // The replica has moved away. Some clients give up on a topic whose id is unknown.
+        ProduceError::NotHosted if image.topic_by_id(partition.topic_id()).is_some() => ErrorCode::NotLeaderOrFollower,
         ProduceError::NotHosted if version >= TOPIC_IDS_FROM => ErrorCode::UnknownTopicId,
         error => error.error_code(),
     };
@@ -436,7 +446,7 @@ impl PendingResponse {
                     if matches!(&error, ProduceError::Append(error) if matches!(**error, AppendError::Producer(_))) {
                         partition.traffic().add(TopicCount::FailedProduceRequests, 1);
                     }
-                    not_appended(&error, &partition, version)
+                    not_appended(&error, &partition, &self.broker.image.load(), version)
                 }
                 None => unreachable!("every queued append has a result"),
             },

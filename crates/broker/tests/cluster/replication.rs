@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
+use crate::moves::assign;
 use crate::world::{Cluster, connect};
 
 pub(crate) const TOPIC: &str = "orders";
@@ -197,6 +198,30 @@ fn leader_that_was_paused_refuses_waiting_writes_at_once() {
     let waited = cluster.wait_until("the write is answered", |_| answered.lock().unwrap().is_some());
     assert_eq!(*answered.lock().unwrap(), Some(Err(ErrorCode::NotLeaderOrFollower.code())));
     assert!(waited < Duration::from_millis(500), "answered only after {waited:?}");
+}
+
+#[test]
+fn waiting_write_is_sent_to_another_leader_when_its_replica_moves_away() {
+    let mut cluster = Cluster::new(6, 3);
+    cluster.start(&[1, 2, 3]);
+    let network = Arc::clone(&cluster.network);
+    let partition = cluster.run(async move {
+        create_topic(&network).await;
+        let leaders = ask_for_leaders(&network, &[1]).await;
+        leaders.into_iter().find(|(_, (leader, _))| *leader == 2).unwrap().0
+    });
+    cluster.pause(3);
+    let network = Arc::clone(&cluster.network);
+    let answer = cluster.run(async move {
+        let (mut producer, mut operator) = (connect(&network, 2).await.unwrap(), connect(&network, 1).await.unwrap());
+        let values = ["a".to_owned()];
+        let moving = async {
+            sleep(Duration::from_millis(100)).await;
+            assign(&mut operator, TOPIC, partition, &[1]).await.unwrap().unwrap();
+        };
+        tokio::join!(producer.produce(TOPIC, partition, &values), moving).0.unwrap()
+    });
+    assert_eq!(answer, Err(ErrorCode::NotLeaderOrFollower.code()));
 }
 
 #[test]

@@ -54,16 +54,10 @@ impl FetcherTask {
         partition.end_log_change();
         match done {
             _ if is_replaced => NextStep::Replaced,
-            // A restart of the log waits for the disk, so it is not for this thread either.
-            None | Some(Err(FollowingError::UncomparableEnd)) => {
-                self.change_in(&*partition.directory().pools().appends, partition, move |partition| {
-                    match partition.environment.workers.measure(|| partition.append_as_follower(&fetched)) {
-                        Err(FollowingError::UncomparableEnd) => {
-                            partition.restart_as_follower(fetched.leader_epoch, fetched.bounds.log_start_offset)
-                        }
-                        done => done,
-                    }
-                })
+            // Setting records aside waits for the disk, so it is not for this thread either.
+            None | Some(Err(FollowingError::UncomparableEnd | FollowingError::UnexplainedStart)) => {
+                let append = move |partition: &Partition| partition.append_or_adopt_start(&fetched);
+                self.change_in(&*partition.directory().pools().appends, partition, append)
             }
             Some(done) => next_after(partition, done),
         }
@@ -91,9 +85,11 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
     match done {
         // A partition that was overtaken may already follow the same leader in a new epoch.
         Ok(()) | Err(FollowingError::Overtaken) => NextStep::Fetch,
-        Err(error @ (FollowingError::UncomparableEnd | FollowingError::NoRoomForResync { .. })) => {
-            NextStep::Later(error.to_string())
-        }
+        Err(
+            error @ (FollowingError::UncomparableEnd
+            | FollowingError::UnexplainedStart
+            | FollowingError::NoRoomForResync { .. }),
+        ) => NextStep::Later(error.to_string()),
         // Already reported for the whole log directory.
         Err(FollowingError::Append(FollowError::Storage(error))) if Fault::of(&error) == Fault::Shortage => {
             NextStep::Later(error.to_string())

@@ -367,3 +367,17 @@ async fn batch_behind_a_gap_is_taken_only_if_its_offset_can_be_right() {
         assert_eq!(failure.is_some_and(|it| it.contains("at offset 2 has a damaged offset")), expected_end == 2);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn batch_of_an_unknown_leader_epoch_is_fetched_again_only_after_a_pause() {
+    let fixture = fixture(config());
+    let (fetchers, mut requests) = fetchers(&fixture);
+    let (partition, started) = (&fixture.partition, Instant::now());
+    follow(partition, 1);
+    fetchers.assign(partition, Some(LEADER));
+    for _ in 0..10 {
+        next(&mut requests).await.1.send(response(partition, Some(copied(0, 257, "v")))).unwrap();
+    }
+    assert!(started.elapsed() > Duration::from_secs(2) && end(partition) == Offset(0));
+    assert!(fetchers.failure(partition, LEADER).unwrap().1.contains("damaged leader epoch 257"));
+}

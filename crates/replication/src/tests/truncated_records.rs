@@ -1,18 +1,21 @@
 //! The records that a replica truncates are kept, within their limits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dohle_config::TopicConfig;
 use dohle_log::TruncationCause;
 use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
-use dohle_model::{BrokerId, LeaderEpoch, Offset, Uuid};
+use dohle_model::{LeaderEpoch, Offset, Uuid};
 use dohle_seams::Disk;
-use tokio::time::advance;
+use tokio::time::{Instant, advance};
 
+use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, new_world, start, topic};
 use super::{Fixture, append, end, fixture};
 use crate::append_queue::RequiredAcks;
-use crate::following::FollowedLeader;
+use crate::following::{FetchedRecords, LeaderBounds};
 use crate::truncated_records::TruncatedRetention;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
@@ -118,22 +121,49 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn follower_sets_its_log_aside_if_the_start_of_the_leader_has_passed_it() {
-    for (rebuilt_at, cause) in [(1, TruncationCause::Retention), (0, TruncationCause::Replacement)] {
+async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_it_has_expired() {
+    let cases = [
+        (1, 1000, 20, 3..10, TruncationCause::Retention),
+        (0, -1, 20, 3..10, TruncationCause::Replacement),
+        (0, -1, 7, 3..6, TruncationCause::Replacement),
+        (0, 1000, 20, 0..0, TruncationCause::Replacement),
+        (0, 1000, 7, 0..0, TruncationCause::Replacement),
+    ];
+    for (rebuilt_at, retention_ms, start, expected, cause) in cases {
         let (fixture, leader_epoch) = (ten_records().await, LeaderEpoch(2));
+        let partition = &fixture.partition;
         fixture.directory.truncated().note_rebuild(LeaderEpoch(rebuilt_at));
-        fixture.partition.delete_records(Some(Offset(3))).unwrap();
-        fixture.partition.follow(FollowedLeader {
-            leader: BrokerId(2),
-            leader_epoch,
-            retains_deletes: true,
-            was_in_sync: false,
-        });
-        fixture.partition.restart_as_follower(leader_epoch, Offset(20)).unwrap();
+        partition.set_config(Arc::new(TopicConfig { retention_ms, ..TopicConfig::clone(&partition.config()) }));
+        partition.delete_records(Some(Offset(3))).unwrap();
+        follow(partition, leader_epoch.0);
+        if start > 10 {
+            partition.restart_as_follower(leader_epoch, Offset(start)).unwrap();
+        } else {
+            let bounds = LeaderBounds { high_watermark: Offset(10), log_start_offset: Offset(start) };
+            let fetched = FetchedRecords {
+                leader_epoch,
+                offset: Offset(10),
+                sent_at: Instant::now(),
+                records: Bytes::new(),
+                bounds,
+            };
+            partition.append_or_adopt_start(&fetched).unwrap();
+        }
         fixture.disk.power_loss();
-        assert_eq!((end(&fixture.partition), kept(&fixture).concat()), (Offset(20), (3..10).collect()));
-        assert_eq!(fixture.directory.log_directory().truncated_folders().unwrap()[0].cause, cause);
+        assert_eq!(
+            (partition.reader().log_start_offset(), kept(&fixture).concat()),
+            (Offset(start), expected.collect())
+        );
+        assert!(fixture.directory.log_directory().truncated_folders().unwrap().iter().all(|it| it.cause == cause));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_that_a_leader_lacks_do_not_give_way_to_a_new_copy() {
+    let fixture = ten_records().await;
+    truncate(&fixture, 4);
+    fixture.directory.delete_replaced(&fixture.environment, u64::MAX).unwrap();
+    assert_eq!(kept(&fixture), [[4, 5, 6, 7, 8, 9]]);
 }
 
 #[tokio::test(start_paused = true)]
