@@ -179,7 +179,7 @@ fn new_id_follows_the_last_epoch() {
     let aborted = rotate(&complete, end_last(false));
     assert_eq!(aborted.state, TransactionState::CompleteAbort);
     assert_eq!(outcome(end_last(false)(None).decide(Some(&aborted), 2, 0)), "epoch 0", "the same request again");
-    assert_eq!(outcome(end_last(true)(None).decide(Some(&complete), 2, 0)), "bad state");
+    assert_eq!(outcome(end_last(true)(None).decide(Some(&complete), 2, 0)), "fenced");
     rotate(&complete, continued);
     rotate(&complete, |new_producer_id| Operation::InitProducerId {
         timeout_ms: 1000,
