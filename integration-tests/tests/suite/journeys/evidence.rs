@@ -67,9 +67,10 @@ pub(super) fn harm_to_kafka(log: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Whether a text names a folder with truncated records.
+/// Whether a text names a folder with truncated records, or with a replaced log.
 fn is_truncation(text: &str) -> bool {
-    text.split('/').any(|name| name.contains(".00000000") && name.ends_with("-stray"))
+    let has_mark = |name: &str| name.contains(".00000000") || name.contains(".00000002");
+    text.split('/').any(|name| has_mark(name) && name.ends_with("-stray"))
 }
 
 /// The lines of a log of Dohle that ask an operator to act.
