@@ -140,7 +140,7 @@ simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many
 		--workspace --test cluster -- --ignored --exact chaos::simulate --nocapture
 
 simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed (SEEDS, SEED)
-	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --package dohle-quorum --lib -- \
+	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --lib -- \
 		--ignored --exact tests::chaos::simulate_quorum --nocapture
 
 simulate-tiering: setup ## Simulate tiered storage with a faulty bucket, unclean elections and restores (SEEDS, FROM, SEED)
@@ -153,7 +153,7 @@ simulate-mirroring: setup ## Simulate a mirror between two faulty clusters, with
 
 .PHONY: equal-meaning
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)
-	SEED=$(or $(SEED),0) cargo test --locked --package dohle-fuzzing --test equal_meaning -- --ignored
+	SEED=$(or $(SEED),0) cargo test --locked --workspace --test equal_meaning -- --ignored
 
 lint: lint-code rustdoc ## Check formatting, lints, types, documentation, and the licences, sources and duplicates of dependencies
 

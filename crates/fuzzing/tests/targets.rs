@@ -10,7 +10,6 @@ use std::path::Path;
 
 use dohle_fuzzing::mutation::Mutator;
 use dohle_fuzzing::{TARGETS, Target};
-use dohle_integration_tests::checkout::package_folder;
 
 /// Takes about half a minute of a core for all targets together.
 const RUNS: usize = 60_000;
@@ -36,7 +35,8 @@ fn give(target: &Target, what: &str, input: &[u8]) {
 
 /// Inputs that a fuzzer has found on this machine, and recorded batches of real clients.
 fn found(target: &Target) -> Vec<Vec<u8>> {
-    let root = package_folder().join("..");
+    // Tests run in the folder of their package.
+    let root = Path::new("../..");
     let mut folders = vec![root.join("fuzz/corpus").join(target.name)];
     if target.name == "record_batches" {
         folders.push(root.join("crates/protocol/tests/batches"));

@@ -2,7 +2,6 @@
 //! controller itself has written, epochs included.
 //!
 //! The folders in `recorded` come from the live test: `STEPS=600 RECORD_TO=folder make equal-meaning`.
-#![expect(clippy::disallowed_methods, reason = "a real Kafka has real files and sockets")]
 
 mod administration;
 mod connection;
