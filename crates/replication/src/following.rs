@@ -1,5 +1,9 @@
 //! A partition as a follower: the position from which it fetches, and how it applies the leader's responses.
 
+pub(crate) mod fetch_session;
+pub(crate) mod replica_fetcher;
+pub(crate) mod resync;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,8 +15,8 @@ use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_seams::Fault;
 use tokio::time::Instant;
 
+use crate::following::resync::{DeleteRetention, FetchRound, GapLease, Resync};
 use crate::partition::{Partition, Role};
-use crate::resync::{DeleteRetention, FetchRound, GapLease, Resync};
 use crate::traffic::TopicCount;
 
 /// The leader that a partition follows.

@@ -7,7 +7,11 @@
 //!
 //! The publisher of the metadata waits a moment for these steps, so that clients usually find new partitions ready.
 
+pub(crate) mod hosted_topics;
+pub(crate) mod log_opening;
+pub(crate) mod log_reports;
 mod steps;
+pub(crate) mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,10 +29,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
-use crate::current_directory::position_of;
-use crate::log_opening::Placement;
+use crate::directories::current_directory::position_of;
+use crate::hosting::log_opening::Placement;
+use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::{CloseReason, Partition};
-use crate::record_source::{MirrorLeadership, RecordSource};
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// How long the publisher waits for the partitions that a change affects. Usually they take some milliseconds.

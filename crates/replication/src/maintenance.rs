@@ -12,13 +12,13 @@ use dohle_seams::{OffloadExt, Workers};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::compaction;
-use crate::disk_reserve;
-use crate::hosted_directory::{Checkpoint, HostedDirectory};
-use crate::log_ends::SAMPLE_INTERVAL;
+use crate::directories::disk_reserve;
+use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::CloseReason;
+use crate::partition::log_ends::SAMPLE_INTERVAL;
+use crate::removal::compaction;
+use crate::removal::truncated_records::TruncatedRetention;
 use crate::replica_manager::ReplicaManager;
-use crate::truncated_records::TruncatedRetention;
 
 /// How often each job runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,13 @@
 //! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), and when they
 //! are committed (`committing`).
 
+pub(crate) mod fetch_waiters;
+pub(crate) mod flushing;
+pub(crate) mod log_ends;
+pub(crate) mod mirroring;
+pub(crate) mod next_record;
+pub(crate) mod tiering;
+
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
@@ -23,17 +30,17 @@ use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::{Environment, Fault};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::append_completion::ProduceError;
-use crate::append_queue::{AbortedAppends, AppendQueue};
-use crate::current_directory::{self, ChosenDirectory, Directories};
-use crate::fetch_session::PartitionKey;
-use crate::fetch_waiters::{FetchWaiter, FetchWaiters};
-use crate::flushing::Flushes;
+use crate::directories::current_directory::{self, ChosenDirectory, Directories};
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::following::fetch_session::PartitionKey;
+use crate::following::replica_fetcher::LogChanges;
 use crate::following::{FollowedLeader, FollowerState};
-use crate::hosted_directory::HostedDirectory;
-use crate::leader_state::LeaderState;
-use crate::record_source::RecordSource;
-use crate::replica_fetcher::LogChanges;
+use crate::leading::append_completion::ProduceError;
+use crate::leading::append_queue::{AbortedAppends, AppendQueue};
+use crate::leading::leader_state::LeaderState;
+use crate::leading::record_source::RecordSource;
+use crate::partition::fetch_waiters::{FetchWaiter, FetchWaiters};
+use crate::partition::flushing::Flushes;
 use crate::traffic::TopicTraffic;
 
 /// Why a partition cannot be read.

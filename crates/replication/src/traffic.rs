@@ -1,5 +1,9 @@
 //! Counts the records that go through this broker, by topic.
 
+pub(crate) mod rate_limit;
+pub(crate) mod throttle;
+pub(crate) mod traffic_history;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -11,11 +11,11 @@ use dohle_seams::OffloadExt;
 use tokio::time::Instant;
 
 use super::{Phase, State, Steps};
-use crate::current_directory::position_of;
+use crate::directories::current_directory::position_of;
+use crate::directories::hosted_directory::HostedDirectory;
 use crate::following::FollowedLeader;
-use crate::hosted_directory::HostedDirectory;
-use crate::leader_state::{LeaderState, Leadership};
-use crate::log_opening::{OpenResult, Placement};
+use crate::hosting::log_opening::{OpenResult, Placement};
+use crate::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::{CloseReason, Partition};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 

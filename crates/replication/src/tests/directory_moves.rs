@@ -17,7 +17,7 @@ use super::append;
 use super::manager::{
     FOLDERS, Metadata, folders_in, id, new_world, remove, seeded_world, set, start, start_without, topic, topic_in,
 };
-use crate::append_queue::RequiredAcks;
+use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
 use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
 

@@ -24,11 +24,11 @@ use tokio::time::{Instant, timeout};
 
 use super::leadership::{copied, follow};
 use super::{Fixture, end, fixture, open};
+use crate::following::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
-use crate::replica_fetcher::{FetcherSettings, ReplicaFetchers};
-use crate::throttle::{Throttle, ThrottleSide};
 use crate::traffic::TopicTraffic;
+use crate::traffic::throttle::{Throttle, ThrottleSide};
 
 pub(super) const LEADER: BrokerId = BrokerId(2);
 /// What the leader answers if it is asked for the end of its log.

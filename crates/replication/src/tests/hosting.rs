@@ -23,8 +23,8 @@ use super::manager::{
     FOLDERS, Metadata, folders_in, id, new_world, remove, set, start, start_among, topic, topic_in, unreachable,
 };
 use super::{append, start_append};
-use crate::append_queue::RequiredAcks;
-use crate::directory_pools::Fetcher;
+use crate::directories::directory_pools::Fetcher;
+use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
 use crate::peers::{PeerError, Peers};
 use crate::replica_manager::ReplicaManager;

@@ -13,9 +13,9 @@ use tokio::time::advance;
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::{fetched, fixture, lead, start_append};
-use crate::append_completion::AppendCompletion;
-use crate::append_queue::RequiredAcks;
-use crate::idle_partitions::IdlePartitions;
+use crate::leading::append_completion::AppendCompletion;
+use crate::leading::append_queue::RequiredAcks;
+use crate::leading::idle_partitions::IdlePartitions;
 use crate::partition::{CloseReason, Partition};
 
 const LAG_MAX: Duration = Duration::from_secs(30);

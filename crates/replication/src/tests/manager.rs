@@ -25,14 +25,14 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::append;
-use crate::append_completion::AppendCompletion;
-use crate::append_queue::RequiredAcks;
-use crate::compaction::CompactionSettings;
-use crate::directory_description::DirectoryError;
+use crate::directories::directory_description::DirectoryError;
+use crate::following::replica_fetcher::FetcherSettings;
+use crate::leading::append_completion::AppendCompletion;
+use crate::leading::append_queue::RequiredAcks;
 use crate::maintenance::MaintenanceIntervals;
 use crate::partition::PartitionError;
 use crate::peers::{PeerError, Peers};
-use crate::replica_fetcher::FetcherSettings;
+use crate::removal::compaction::CompactionSettings;
 use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions, StartError, UnopenedDirectory};
 
 /// The resource type of topics in a ConfigRecord.

@@ -33,10 +33,10 @@ use dohle_seams::{Environment, OffloadExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::append_completion::{AppendCompletion, AppendResult};
-use crate::append_queue::RequiredAcks;
-use crate::hosted_directory::HostedDirectory;
-use crate::leader_state::{FollowerFetch, LeaderState, Leadership};
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::leading::append_completion::{AppendCompletion, AppendResult};
+use crate::leading::append_queue::RequiredAcks;
+use crate::leading::leader_state::{FollowerFetch, LeaderState, Leadership};
 use crate::partition::Partition;
 use crate::traffic::TopicTraffic;
 

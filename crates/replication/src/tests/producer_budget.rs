@@ -10,8 +10,8 @@ use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 
 use super::manager::{Metadata, Nobody, new_world, options, topic};
-use crate::append_completion::AppendCompletion;
-use crate::append_queue::RequiredAcks;
+use crate::leading::append_completion::AppendCompletion;
+use crate::leading::append_queue::RequiredAcks;
 use crate::partition::Partition;
 use crate::replica_manager::{ReplicaManager, ReplicaManagerOptions};
 

@@ -8,10 +8,10 @@ use dohle_protocol::ErrorCode;
 use tokio::time::timeout;
 
 use super::{append, end, fetched, fixture, lead, offloaded};
-use crate::append_queue::RequiredAcks;
-use crate::fetch_waiters::{AwaitedEnd, FetchWaiter};
+use crate::leading::append_queue::RequiredAcks;
+use crate::leading::record_deletion::DeleteRecordsError;
+use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::partition::{CloseReason, PartitionError};
-use crate::record_deletion::DeleteRecordsError;
 
 fn nobody(_: BrokerId) -> bool {
     false

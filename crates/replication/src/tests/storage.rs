@@ -11,7 +11,7 @@ use dohle_protocol::ErrorCode;
 use dohle_seams::Disk;
 
 use super::{append, end, fixture, lead, offloaded, open, seeded_fixture, start_append};
-use crate::append_queue::RequiredAcks;
+use crate::leading::append_queue::RequiredAcks;
 use crate::partition::PartitionError;
 
 #[tokio::test(start_paused = true)]

@@ -14,9 +14,9 @@ use tokio::time::{Instant, advance};
 use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, new_world, start, topic};
 use super::{Fixture, append, end, fixture};
-use crate::append_queue::RequiredAcks;
 use crate::following::{FetchedRecords, LeaderBounds};
-use crate::truncated_records::TruncatedRetention;
+use crate::leading::append_queue::RequiredAcks;
+use crate::removal::truncated_records::TruncatedRetention;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
 async fn ten_records() -> Fixture {

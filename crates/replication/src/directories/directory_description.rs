@@ -1,0 +1,163 @@
+//! Describes the log directories: the replicas in each, their sizes, and the free space.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_model::TopicPartition;
+use dohle_protocol::ErrorCode;
+use dohle_seams::DiskSpace;
+
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::partition::Partition;
+use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
+
+/// How long a disk may take to tell its free space.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// One log directory.
+#[derive(Clone, Debug)]
+pub struct DirectoryDescription {
+    /// The absolute path.
+    pub path: PathBuf,
+    /// Whether the directory accepts no new partitions.
+    pub is_cordoned: bool,
+    /// The content, or the error if the directory is offline.
+    pub content: Result<DirectoryContent, DescribeDirectoryError>,
+}
+
+/// The content of a log directory that is online.
+#[derive(Clone, Debug)]
+pub struct DirectoryContent {
+    /// The size and free space of its file system.
+    pub space: DiskSpace,
+    /// Ordered by topic and partition.
+    pub replicas: Vec<ReplicaDescription>,
+}
+
+/// Why a log directory is described as offline.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DescribeDirectoryError {
+    /// The directory has failed or could not be opened, for this reason.
+    #[error("{0}")]
+    Offline(Arc<str>),
+    /// The disk has not told its free space in time.
+    #[error("the disk does not answer")]
+    NoAnswer,
+    /// The free space cannot be read.
+    #[error("{0}")]
+    Space(Arc<io::Error>),
+}
+
+/// Why a path has no usable log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DirectoryError {
+    /// No log directory is configured at this path.
+    #[error("no log directory is configured there")]
+    Unknown,
+    /// The log directory is offline.
+    #[error("the log directory is offline")]
+    Offline,
+}
+
+impl DirectoryError {
+    /// The error code returned to the client.
+    #[must_use]
+    pub fn error_code(self) -> ErrorCode {
+        match self {
+            Self::Unknown => ErrorCode::LogDirNotFound,
+            Self::Offline => ErrorCode::KafkaStorageError,
+        }
+    }
+}
+
+/// One replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaDescription {
+    /// The partition.
+    pub topic_partition: TopicPartition,
+    /// The size of all its segments, in bytes.
+    pub size_bytes: u64,
+    /// The number of committed records that the replica lacks, or of all records if it is a future replica.
+    pub offset_lag: i64,
+    /// Whether this is a copy that will replace the replica in another directory of this broker.
+    pub is_future: bool,
+}
+
+impl ReplicaManager {
+    /// Describes every log directory, in configuration order. One whose disk does not answer counts as offline.
+    pub async fn describe_directories(self: &Arc<Self>) -> Vec<DirectoryDescription> {
+        let contents = self.ask_directories(Some(ANSWER_MAX), Self::content_of).await;
+        let mut described: Vec<_> = self
+            .directories()
+            .iter()
+            .map(|directory| {
+                let answer = contents.iter().find(|(asked, _)| Arc::ptr_eq(asked, directory));
+                let content = match (directory.failure(), answer) {
+                    (Some(reason), _) => Err(DescribeDirectoryError::Offline(Arc::clone(reason))),
+                    (None, Some((_, Some(content)))) => content.clone(),
+                    (None, _) => Err(DescribeDirectoryError::NoAnswer),
+                };
+                let path = self.absolute(directory.path());
+                DirectoryDescription { path, is_cordoned: self.is_cordoned(directory), content }
+            })
+            .collect();
+        // Inserted in ascending order of position, so that each ends up in its configured place.
+        for UnopenedDirectory { position, path, reason } in self.unopened_directories() {
+            let (path, content) = (self.absolute(path), Err(DescribeDirectoryError::Offline(Arc::clone(reason))));
+            let offline = DirectoryDescription { path, is_cordoned: false, content };
+            described.insert((*position).min(described.len()), offline);
+        }
+        described
+    }
+
+    fn content_of(&self, directory: &Arc<HostedDirectory>) -> Result<DirectoryContent, DescribeDirectoryError> {
+        let path = directory.path();
+        let space = self.environment().disk.space(path);
+        // A failure to read the free space does not take the directory offline: the next write will show whether the
+        // disk works.
+        let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));
+        if let Some(reason) = directory.failure() {
+            return Err(DescribeDirectoryError::Offline(Arc::clone(reason)));
+        }
+        let mut replicas: Vec<_> = self.partitions_in(directory).iter().map(|it| describe_replica(it)).collect();
+        let future = self.moves().describe_future(directory);
+        if !future.is_empty() {
+            replicas.extend(future);
+            replicas.sort_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
+        }
+        Ok(DirectoryContent { space: space?, replicas })
+    }
+
+    /// Makes a path absolute.
+    fn absolute(&self, path: &Path) -> PathBuf {
+        self.environment().disk.absolute(path).unwrap_or_else(|_| path.to_owned())
+    }
+
+    /// Finds the log directory at `path`, which must be spelled as in its description.
+    ///
+    /// # Errors
+    /// See [`DirectoryError`].
+    pub fn directory_at(&self, path: &str) -> Result<&Arc<HostedDirectory>, DirectoryError> {
+        let is_it = |known: &Path| self.absolute(known).to_str() == Some(path);
+        match self.directories().iter().find(|directory| is_it(directory.path())) {
+            Some(directory) if directory.failure().is_some() => Err(DirectoryError::Offline),
+            Some(directory) => Ok(directory),
+            None if self.unopened_directories().iter().any(|unopened| is_it(&unopened.path)) => {
+                Err(DirectoryError::Offline)
+            }
+            None => Err(DirectoryError::Unknown),
+        }
+    }
+}
+
+fn describe_replica(partition: &Partition) -> ReplicaDescription {
+    let reader = partition.reader();
+    ReplicaDescription {
+        topic_partition: partition.topic_partition().clone(),
+        size_bytes: reader.size_bytes(),
+        offset_lag: (partition.high_watermark().0 - reader.log_end_offset().0).max(0),
+        is_future: false,
+    }
+}

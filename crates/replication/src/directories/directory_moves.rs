@@ -1,0 +1,740 @@
+//! Moves replicas between the log directories of this broker while they are written (KIP-113).
+//!
+//! 1. A copy of the log grows in `TOPIC-P.<32 hexadecimal digits>-future` in the target directory. The partition is
+//!    served from the source.
+//! 2. Once the copy is nearly complete, it is made durable, and the partition's offsets are added to the checkpoints of
+//!    the target.
+//! 3. While the log is locked, the last records are copied, the old folder is set aside (`-delete`, with the same
+//!    digits), the new one gets the partition's name, and the log continues there. Only names change, so this takes
+//!    less than a millisecond.
+//! 4. No flush of the partition ends before these names are durable. So if a power failure brings back the old folder,
+//!    it lacks no record that was reported as durable.
+//!
+//! A start after a crash therefore finds a complete log: under the partition's name, or, if the crash came between the
+//! two renamings, in the `-future` folder whose digits match those of a `-delete` folder. Moves that were interrupted
+//! earlier begin anew.
+//!
+//! The controller learns of the new directory after the move. `partition.move` in the old folder tells a start that
+//! comes before, and lacks the new directory, that the log is there and must not be created anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dohle_log::{CopyError, CopyProgress, CopySource, LogCopy, MoveRecord, SuffixedFolder};
+use dohle_metadata::Image;
+use dohle_model::{DirectoryId, PartitionIndex, TopicId, TopicPartition};
+use dohle_seams::{Fault, Offload, OffloadExt, RandomnessExt};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::directories::directory_description::ReplicaDescription;
+use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
+use crate::partition::Partition;
+use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
+use crate::traffic::rate_limit::RateLimit;
+
+/// How much is copied at a time.
+const STEP_BYTES: usize = 4 * 1024 * 1024;
+/// How much may be copied while the log is locked.
+const LOCKED_BYTES_MAX: u64 = 256 * 1024;
+/// The same after [`PATIENCE`] attempts: the log grows or rolls too fast for a short pause.
+const LOCKED_BYTES_MAX_IN_HASTE: u64 = 16 * 1024 * 1024;
+/// The number of attempts to end a move with a short pause.
+const PATIENCE: u32 = 20;
+/// How often a throttled move checks whether the limit was changed.
+const THROTTLE_CHECK: Duration = Duration::from_secs(1);
+/// How many moves are requested at a time before other tasks on the thread run.
+const REPLICAS_AT_ONCE: usize = 64;
+/// The old folder is kept for at least this long, so that the controller has learned of the new one.
+const OLD_FOLDER_KEPT_MS: i64 = 30_000;
+
+type Key = (TopicId, PartitionIndex);
+
+/// Why a move has ended without success. The replica stays where it was.
+#[derive(Debug, thiserror::Error)]
+enum MoveError {
+    /// The move was cancelled, or the partition is no longer served.
+    #[error("stopped")]
+    Stopped,
+    /// The log cannot be read or renamed.
+    #[error("{0}")]
+    Source(#[source] io::Error),
+    /// The target directory cannot be written.
+    #[error("cannot write the target directory: {0}")]
+    Target(#[source] io::Error),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Copying,
+    /// The folders are being renamed. A move that is cancelled now ends only if this fails.
+    Switching {
+        is_cancelled: bool,
+    },
+    Cancelled,
+    /// The partition is in the target directory.
+    Done,
+}
+
+/// A replica on its way to another log directory.
+struct Move {
+    partition: Arc<Partition>,
+    target: Arc<HostedDirectory>,
+    /// In the names of the folders.
+    unique: String,
+    /// Never locked while the disk works.
+    phase: Mutex<Phase>,
+    cancelled: Notify,
+    /// Whether the checkpoints of the target contain the partition.
+    is_arriving: AtomicBool,
+    copied_bytes: AtomicU64,
+    copied_end: AtomicI64,
+}
+
+impl Move {
+    fn key(&self) -> Key {
+        (self.partition.topic_id(), self.partition.index())
+    }
+
+    fn is_over(&self) -> bool {
+        matches!(*self.phase.lock(), Phase::Cancelled | Phase::Done)
+    }
+
+    /// Ends the move. Returns whether it is certain that the replica stays where it is.
+    fn cancel(&self) -> bool {
+        let mut phase = self.phase.lock();
+        if let Phase::Switching { is_cancelled } = &mut *phase {
+            *is_cancelled = true;
+        }
+        if *phase == Phase::Copying {
+            *phase = Phase::Cancelled;
+            self.cancelled.notify_one();
+        }
+        *phase == Phase::Cancelled
+    }
+
+    /// Ends the renaming of folders.
+    fn end_switch(&self, is_done: bool) {
+        let mut phase = self.phase.lock();
+        *phase = match *phase {
+            _ if is_done => Phase::Done,
+            Phase::Switching { is_cancelled: true } => Phase::Cancelled,
+            _ => Phase::Copying,
+        };
+    }
+
+    /// The number of records that the copy lacks.
+    fn lag(&self) -> i64 {
+        self.partition.reader().log_end_offset().0 - self.copied_end.load(Ordering::Relaxed)
+    }
+
+    fn note(&self, progress: &CopyProgress) {
+        self.copied_bytes.store(progress.size_bytes, Ordering::Relaxed);
+        self.copied_end.store(progress.end_offset.0, Ordering::Relaxed);
+    }
+}
+
+/// The next action of a move.
+enum NextStep {
+    /// Go on after the limit permits.
+    Continue {
+        copied_bytes: usize,
+    },
+    /// The target is almost full, or the process has run out of open files or memory.
+    Wait,
+    Done,
+}
+
+/// The moves of a broker.
+pub(crate) struct DirectoryMoves {
+    /// A move waits for two disks, so no other work may wait for it.
+    pool: Arc<dyn Offload>,
+    /// `replica.alter.log.dirs.io.max.bytes.per.second`
+    pub(crate) limit: RateLimit,
+    running: Mutex<BTreeMap<Key, Arc<Move>>>,
+    is_stopped: AtomicBool,
+    /// How many replicas move at a time: one for each directory, as in Kafka.
+    slots: Arc<Semaphore>,
+    tasks: Mutex<JoinSet<()>>,
+    /// Where new replicas are to be created.
+    preferred: Mutex<BTreeMap<TopicPartition, DirectoryId>>,
+    /// The topics of replicas that have moved and were not reported yet.
+    moved: Mutex<BTreeSet<TopicId>>,
+    has_moved: Notify,
+    /// The replicas that had moved to a directory that is offline now.
+    offline: Mutex<BTreeMap<Key, DirectoryId>>,
+}
+
+impl DirectoryMoves {
+    pub(crate) fn new(limit: RateLimit, directories: usize, offload: &dyn Offload) -> Self {
+        Self {
+            pool: offload.pool("moves", directories),
+            limit,
+            running: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+            slots: Arc::new(Semaphore::new(directories.max(1))),
+            tasks: Mutex::default(),
+            preferred: Mutex::default(),
+            moved: Mutex::default(),
+            has_moved: Notify::new(),
+            offline: Mutex::default(),
+        }
+    }
+
+    /// Ends all moves. Interrupted ones begin anew at the next start.
+    pub(crate) async fn stop(&self) {
+        {
+            let running = self.running.lock();
+            self.is_stopped.store(true, Ordering::Relaxed);
+            running.values().for_each(|it| {
+                it.cancel();
+            });
+        }
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        while tasks.join_next().await.is_some() {}
+    }
+
+    fn to(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Move>> {
+        let running = self.running.lock();
+        running.values().filter(|it| Arc::ptr_eq(&it.target, directory) && !it.is_over()).cloned().collect()
+    }
+
+    /// The replicas that may move to a directory at any moment.
+    pub(crate) fn arriving_in(&self, directory: &Arc<HostedDirectory>) -> Vec<Arc<Partition>> {
+        let moves = self.to(directory);
+        let arriving = moves.iter().filter(|it| it.is_arriving.load(Ordering::Relaxed));
+        arriving.map(|it| Arc::clone(&it.partition)).collect()
+    }
+
+    /// Describes the copies that grow in a directory.
+    pub(crate) fn describe_future(&self, directory: &Arc<HostedDirectory>) -> Vec<ReplicaDescription> {
+        let describe = |it: &Arc<Move>| ReplicaDescription {
+            topic_partition: it.partition.topic_partition().clone(),
+            size_bytes: it.copied_bytes.load(Ordering::Relaxed),
+            offset_lag: it.lag(),
+            is_future: true,
+        };
+        self.to(directory).iter().map(describe).collect()
+    }
+
+    /// Lets the controller learn where the replicas of a topic are.
+    pub(crate) fn note_directory(&self, topic: TopicId) {
+        self.moved.lock().insert(topic);
+        self.has_moved.notify_one();
+    }
+
+    /// Returns the directory in which an operator wants a new replica, and forgets it.
+    pub(crate) fn take_preferred(&self, topic_partition: &TopicPartition) -> Option<DirectoryId> {
+        self.preferred.lock().remove(topic_partition)
+    }
+}
+
+impl ReplicaManager {
+    /// Creates the replica in `directory` when it is placed on this broker.
+    pub fn prefer_directory(&self, topic_partition: TopicPartition, directory: &HostedDirectory) {
+        self.moves().preferred.lock().insert(topic_partition, directory.id());
+    }
+
+    /// Moves replicas to other log directories, in the background. A replica that is on its way to a third directory
+    /// changes its target, and one that is in the right directory already stays there.
+    pub async fn move_replicas(self: &Arc<Self>, moves: Vec<(Arc<Partition>, Arc<HostedDirectory>)>) {
+        for moves in moves.chunks(REPLICAS_AT_ONCE) {
+            moves.iter().for_each(|(partition, target)| self.move_replica(partition, target));
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn move_replica(self: &Arc<Self>, partition: &Arc<Partition>, target: &Arc<HostedDirectory>) {
+        let moves = self.moves();
+        let mut running = moves.running.lock();
+        if moves.is_stopped.load(Ordering::Relaxed) {
+            return;
+        }
+        let key = (partition.topic_id(), partition.index());
+        let mut stays = true;
+        if let Some(before) = running.get(&key).filter(|before| !before.is_over()) {
+            if Arc::ptr_eq(&before.target, target) {
+                return;
+            }
+            stays = before.cancel();
+        }
+        if stays && Arc::ptr_eq(partition.directory(), target) {
+            running.remove(&key);
+            return;
+        }
+        let unique = hex::encode(self.environment().randomness.uuid().0);
+        let started = Arc::new(Move {
+            partition: Arc::clone(partition),
+            target: Arc::clone(target),
+            unique,
+            phase: Mutex::new(Phase::Copying),
+            cancelled: Notify::new(),
+            is_arriving: AtomicBool::new(false),
+            copied_bytes: AtomicU64::new(0),
+            copied_end: AtomicI64::new(partition.reader().first_base_offset().0),
+        });
+        running.insert(key, Arc::clone(&started));
+        let mut tasks = moves.tasks.lock();
+        while tasks.try_join_next().is_some() {}
+        let run = run(Arc::downgrade(self), Arc::clone(&moves.slots), started);
+        tasks.spawn_on(run, &self.environment().control_runtime);
+    }
+
+    /// The largest number of records that a replica on its way to another log directory still has to copy.
+    #[must_use]
+    pub fn directory_moves_lag(&self) -> i64 {
+        let running = self.moves().running.lock();
+        running.values().map(|it| it.lag()).max().unwrap_or(0)
+    }
+
+    /// Returns the topics of replicas that are in other directories than before. Waits until there are any.
+    pub async fn moved_topics(&self) -> BTreeSet<TopicId> {
+        loop {
+            let moved = std::mem::take(&mut *self.moves().moved.lock());
+            if !moved.is_empty() {
+                return moved;
+            }
+            self.moves().has_moved.notified().await;
+        }
+    }
+
+    /// The replicas that are not served because they had just moved to a directory that is offline now, with its id.
+    /// The controller may not know yet.
+    #[must_use]
+    pub fn moved_offline(&self) -> Vec<(TopicId, PartitionIndex, DirectoryId)> {
+        self.moves().offline.lock().iter().map(|((topic, index), directory)| (*topic, *index, *directory)).collect()
+    }
+
+    /// Takes one step of a move. Blocks.
+    fn advance_move(&self, it: &Move, copy: &mut Option<LogCopy>, attempts: &mut u32) -> Result<NextStep, MoveError> {
+        let now_ms = self.environment().clock.now_ms();
+        let source = it.partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
+        if let Some(reason) = it.target.failure() {
+            return Err(MoveError::Target(io::Error::other(Arc::clone(reason).to_string())));
+        }
+        if it.is_over() {
+            return Err(MoveError::Stopped);
+        }
+        if Arc::ptr_eq(it.partition.directory(), &it.target) {
+            // An earlier move was about to end when this one replaced it, and has failed.
+            return Ok(NextStep::Done);
+        }
+        if it.target.is_almost_full() {
+            return Ok(NextStep::Wait);
+        }
+        let step = self.try_to_advance(it, copy, &source, attempts);
+        match step {
+            Err(MoveError::Source(error) | MoveError::Target(error)) if Fault::of(&error) == Fault::Shortage => {
+                Ok(NextStep::Wait)
+            }
+            // The segment was replaced or truncated meanwhile.
+            Err(MoveError::Source(_))
+                if it.partition.with_open_log(|log| log.has_changed_since(&source)) != Some(false) =>
+            {
+                Ok(NextStep::Continue { copied_bytes: 0 })
+            }
+            other => other,
+        }
+    }
+
+    fn try_to_advance(
+        &self,
+        it: &Move,
+        copy: &mut Option<LogCopy>,
+        source: &CopySource,
+        attempts: &mut u32,
+    ) -> Result<NextStep, MoveError> {
+        let copy = match copy {
+            Some(copy) => copy,
+            None => copy.insert(LogCopy::new(source, self.make_future_folder(it).map_err(MoveError::Target)?)),
+        };
+        // At most what the limit permits in a second, so that the rate is even.
+        let limit = self.moves().limit.get().and_then(|limit| usize::try_from(limit).ok());
+        let step_bytes = limit.map_or(STEP_BYTES, |limit| limit.clamp(1, STEP_BYTES));
+        let operation = it.target.operation();
+        let progress = copy.advance(source, step_bytes)?;
+        drop(operation);
+        it.note(&progress);
+        if progress.missing_bytes == 0 || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0) {
+            *attempts += 1;
+            let is_done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)?;
+            if is_done {
+                return Ok(NextStep::Done);
+            }
+        }
+        Ok(NextStep::Continue { copied_bytes: progress.copied_bytes })
+    }
+
+    fn record_of(&self, it: &Move) -> MoveRecord {
+        let source = it.partition.directory().id();
+        MoveRecord { topic_id: it.partition.topic_id(), source, target: it.target.id() }
+    }
+
+    fn make_future_folder(&self, it: &Move) -> io::Result<PathBuf> {
+        let topic_partition = it.partition.topic_partition();
+        let metadata = it.partition.directory().log_directory().partition_metadata(topic_partition);
+        let metadata = metadata
+            .ok()
+            .flatten()
+            .unwrap_or(dohle_log::PartitionMetadata { topic_id: it.partition.topic_id(), placed_by: None });
+        let target = it.target.log_directory();
+        target.make_future_folder(topic_partition, &it.unique, &metadata, &self.record_of(it))
+    }
+
+    /// Prepares the end of a move, and ends it if the log has not grown too much meanwhile. Returns whether it has.
+    fn try_to_switch(
+        &self,
+        it: &Move,
+        copy: &mut LogCopy,
+        source: &CopySource,
+        is_in_haste: bool,
+    ) -> Result<bool, MoveError> {
+        let disk = &*self.environment().disk;
+        let Move { partition, target, .. } = it;
+        copy.prepare(source)?;
+        let from = Arc::clone(partition.directory());
+        let old_folder = from.log_directory().partition_path(partition.topic_partition());
+        let record = self.record_of(it);
+        if MoveRecord::read(disk, &old_folder).map_err(MoveError::Source)? != Some(record) {
+            record.write(disk, &old_folder).map_err(MoveError::Source)?;
+        }
+        it.is_arriving.store(true, Ordering::Relaxed);
+        for checkpoint in Checkpoint::ALL {
+            self.write_checkpoint(target, checkpoint).map_err(MoveError::Target)?;
+        }
+        // Held until the new names are durable.
+        let flushing = partition.flushing.lock();
+        // If the target hangs now, the partition does, too, until the target counts as failed.
+        let operation = target.operation();
+        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else { return Ok(false) };
+        for directory in [&from, target] {
+            if let Err(error) = directory.log_directory().sync_names() {
+                directory.fail(&error);
+            }
+        }
+        if from.failure().is_none()
+            && let Err(error) =
+                MoveRecord::remove(disk, &target.log_directory().partition_path(partition.topic_partition()))
+        {
+            tracing::debug!(%error, "cannot remove the record of a move; it does no harm");
+        }
+        drop((operation, flushing));
+        // Already reported: a failure has taken the directory offline.
+        let _ = partition.flush_log();
+        for checkpoint in Checkpoint::ALL {
+            if from.failure().is_none() {
+                let _ = self.write_checkpoint(&from, checkpoint);
+            }
+        }
+        if target.failure().is_none() {
+            let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
+        }
+        self.remove_folders_later(
+            &from,
+            vec![old_folder],
+            partition.config().file_delete_delay_ms.max(OLD_FOLDER_KEPT_MS),
+        );
+        tracing::info!(
+            topic_partition = %partition.topic_partition(),
+            from = %from.path().display(),
+            to = %target.path().display(),
+            size_bytes = partition.reader().size_bytes(),
+            pause_us = pause.as_micros(),
+            "moved a replica to another log directory"
+        );
+        Ok(true)
+    }
+
+    /// Lets the log continue in the target directory. Returns the old folder, and for how long the log was locked.
+    /// `None` if too much is missing.
+    fn switch(
+        &self,
+        it: &Move,
+        copy: &mut LogCopy,
+        is_in_haste: bool,
+    ) -> Result<Option<(PathBuf, Duration)>, MoveError> {
+        let Move { partition, target, .. } = it;
+        let now_ms = self.environment().clock.now_ms();
+        let source = partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
+        it.note(&copy.advance(&source, usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"))?);
+        let mut log = partition.lock_log();
+        let locked = Instant::now();
+        if partition.is_closed() {
+            return Err(MoveError::Stopped);
+        }
+        if is_in_haste {
+            let source = log.copy_source(now_ms);
+            copy.advance(&source, usize::try_from(LOCKED_BYTES_MAX_IN_HASTE).expect("it fits"))?;
+            copy.prepare(&source)?;
+        }
+        if !log.complete_copy(copy, LOCKED_BYTES_MAX, now_ms)? {
+            return Ok(None);
+        }
+        {
+            let mut phase = it.phase.lock();
+            if *phase != Phase::Copying {
+                return Err(MoveError::Stopped);
+            }
+            *phase = Phase::Switching { is_cancelled: false };
+        }
+        let (aside, folder) = rename_folders(it, copy).inspect_err(|_| it.end_switch(false))?;
+        log.continue_in(copy, folder);
+        partition.set_directory(target);
+        // Only now, so that at any time one of the two directories has the partition in its checkpoints.
+        it.end_switch(true);
+        Ok(Some((aside, locked.elapsed())))
+    }
+
+    /// Cleans up after a move, and takes a directory offline whose disk has failed. Blocks.
+    fn end_move(&self, it: &Arc<Move>, ended: Result<(), MoveError>) {
+        let moves = self.moves();
+        {
+            let mut running = moves.running.lock();
+            if running.get(&it.key()).is_some_and(|listed| Arc::ptr_eq(listed, it)) {
+                running.remove(&it.key());
+            }
+        }
+        let Err(error) = ended else {
+            moves.note_directory(it.partition.topic_id());
+            return;
+        };
+        if it.is_arriving.load(Ordering::Relaxed) {
+            // These entries must not apply to a later partition with the same name.
+            self.write_all_checkpoints(&it.target);
+        }
+        let topic_partition = it.partition.topic_partition();
+        let (from, to) = (it.partition.directory().path().display(), it.target.path().display());
+        match &error {
+            MoveError::Stopped => tracing::info!(%topic_partition, %to, "stopped the move of a replica"),
+            _ => tracing::error!(%topic_partition, %from, %to, %error, "cannot move a replica; it stays where it is"),
+        }
+        match &error {
+            MoveError::Source(error) if Fault::of(error) == Fault::Disk => it.partition.fail(error),
+            // A full disk still serves its partitions.
+            MoveError::Target(error)
+                if Fault::of(error) == Fault::Disk
+                    && error.kind() != io::ErrorKind::StorageFull
+                    && it.target.failure().is_none() =>
+            {
+                it.target.fail(error);
+            }
+            _ => {}
+        }
+        if it.target.failure().is_none() && !moves.is_stopped.load(Ordering::Relaxed) {
+            let name = format!("{topic_partition}.{}-future", it.unique);
+            match self.environment().disk.remove_directory_all(&it.target.path().join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Decides which of two folders of a partition counts if a power failure came right after a move: the log that
+    /// reaches further. Returns the directory of the other one, or `None` if the folders do not come from a move.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub(crate) fn replaced_by_move<'a>(
+        &self,
+        topic_partition: &TopicPartition,
+        [a, b]: [&'a Arc<HostedDirectory>; 2],
+    ) -> io::Result<Option<&'a Arc<HostedDirectory>>> {
+        for (source, target) in [(a, b), (b, a)] {
+            let folder = target.log_directory().partition_path(topic_partition);
+            let record = MoveRecord::read(&*self.environment().disk, &folder)?;
+            if record.is_some_and(|record| (record.source, record.target) == (source.id(), target.id())) {
+                let reach = |directory: &HostedDirectory| directory.log_directory().reach(topic_partition);
+                return Ok(Some(if reach(source)? > reach(target)? { target } else { source }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Completes the moves that a crash has interrupted at their end, and removes the copies of the others. Returns
+    /// these, to be repeated.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub(crate) async fn finish_interrupted_moves(
+        self: &Arc<Self>,
+        replaced: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+        image: &Arc<Image>,
+    ) -> Result<Vec<(TopicPartition, Arc<HostedDirectory>)>, StartError> {
+        let (manager, image) = (Arc::clone(self), Arc::clone(image));
+        let finish = move || {
+            for (directory, topic_partition) in &replaced {
+                tracing::warn!(%topic_partition, path = %directory.path().display(), "removing the old log of a moved replica");
+                let aside = manager.set_aside(directory, topic_partition, "delete");
+                aside.map_err(|error| manager.storage(directory, error))?;
+            }
+            let mut interrupted = Vec::new();
+            for directory in manager.directories() {
+                let storage = |error| manager.storage(directory, error);
+                let folders = directory.log_directory().folders_with_suffix("future").map_err(storage)?;
+                for folder in &folders {
+                    let topic_partition = &folder.partition;
+                    if manager.is_only_log(folder, &image).map_err(storage)? {
+                        tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
+                        directory.log_directory().adopt(&folder.path, topic_partition).map_err(storage)?;
+                    } else {
+                        let aside = directory.path().join(format!("{topic_partition}.{}-delete", folder.unique));
+                        manager.environment().disk.rename(&folder.path, &aside).map_err(storage)?;
+                        interrupted.push((topic_partition.clone(), Arc::clone(directory)));
+                    }
+                }
+                if !folders.is_empty() {
+                    directory.log_directory().sync_names().map_err(storage)?;
+                }
+            }
+            Ok(interrupted)
+        };
+        self.environment().offload.run(finish).await
+    }
+
+    /// Whether a `-future` folder holds the log of a partition that this broker hosts, because the old folder was set
+    /// aside.
+    fn is_only_log(&self, folder: &SuffixedFolder, image: &Image) -> io::Result<bool> {
+        let topic_partition = &folder.partition;
+        let Some(record) = MoveRecord::read(&*self.environment().disk, &folder.path)? else { return Ok(false) };
+        let partition = image.topic_by_id(record.topic_id).filter(|topic| topic.name == topic_partition.topic);
+        let partition = partition.and_then(|topic| topic.partition(topic_partition.partition));
+        if partition.is_none_or(|partition| !partition.replicas.contains(&self.node_id())) {
+            return Ok(false);
+        }
+        let mut is_set_aside = false;
+        for directory in self.directories() {
+            let log_directory = directory.log_directory();
+            if log_directory.has_partition(topic_partition)? {
+                return Ok(false);
+            }
+            let aside = log_directory.folders_with_suffix("delete")?;
+            is_set_aside |= aside.iter().any(|it| it.partition == *topic_partition && it.unique == folder.unique);
+        }
+        Ok(is_set_aside)
+    }
+
+    /// Begins moves anew that were interrupted by the end of the process.
+    pub(crate) fn repeat_moves(self: &Arc<Self>, interrupted: Vec<(TopicPartition, Arc<HostedDirectory>)>) {
+        for (topic_partition, target) in interrupted {
+            let topic = self.topic(topic_partition.topic.as_str());
+            if let Some(partition) = topic.as_ref().and_then(|topic| topic.partition(topic_partition.partition)) {
+                self.move_replica(partition, &target);
+            }
+        }
+    }
+
+    fn is_online(&self, id: DirectoryId) -> bool {
+        self.directories().iter().any(|directory| directory.id() == id && directory.failure().is_none())
+    }
+
+    /// Whether a folder belonged to a replica that has moved to a directory that is offline now.
+    pub(crate) fn shows_offline_move(&self, folder: &Path) -> bool {
+        let record = MoveRecord::read(&*self.environment().disk, folder);
+        matches!(record, Ok(Some(record)) if !self.is_online(record.target))
+    }
+
+    /// Whether a partition without a log here has moved from `directory` to one that is offline now. Blocks.
+    pub(crate) fn has_moved_offline(
+        &self,
+        directory: &HostedDirectory,
+        topic_id: TopicId,
+        topic_partition: &TopicPartition,
+    ) -> bool {
+        let Ok(folders) = directory.log_directory().folders_with_suffix("delete") else { return false };
+        for folder in folders.iter().filter(|folder| folder.partition == *topic_partition) {
+            if let Ok(Some(record)) = MoveRecord::read(&*self.environment().disk, &folder.path)
+                && record.topic_id == topic_id
+                && !self.is_online(record.target)
+            {
+                self.moves().offline.lock().insert((topic_id, topic_partition.partition), record.target);
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Gives the copy the partition's name, and sets the old folder aside. Returns the paths of the old folder and the new
+/// one.
+fn rename_folders(it: &Move, copy: &LogCopy) -> Result<(PathBuf, PathBuf), MoveError> {
+    let Move { partition, target, .. } = it;
+    let (from, topic_partition) = (partition.directory(), partition.topic_partition());
+    let aside = from.log_directory().set_aside(topic_partition, &it.unique, "delete").map_err(MoveError::Source)?;
+    match target.log_directory().adopt(copy.path(), topic_partition) {
+        Ok(folder) => Ok((aside, folder)),
+        Err(error) => {
+            if let Err(error) = from.log_directory().adopt(&aside, topic_partition) {
+                partition.fail(&error);
+            }
+            Err(MoveError::Target(error))
+        }
+    }
+}
+
+impl From<CopyError> for MoveError {
+    fn from(error: CopyError) -> Self {
+        match error {
+            CopyError::Source(error) => Self::Source(error),
+            CopyError::Copy(error) => Self::Target(error),
+        }
+    }
+}
+
+/// Moves one replica.
+async fn run(manager: Weak<ReplicaManager>, slots: Arc<Semaphore>, it: Arc<Move>) {
+    let slot = tokio::select! {
+        slot = slots.acquire_owned() => Some(slot.expect("never closed")),
+        () = it.cancelled.notified() => None,
+    };
+    let (mut copy, mut attempts) = (None, 0);
+    let ended = loop {
+        let Some(manager) = manager.upgrade() else { return };
+        if it.is_over() {
+            break Err(MoveError::Stopped);
+        }
+        let blocked_until = manager.moves().limit.blocked_until();
+        let pause = if let Some(until) = blocked_until {
+            until.min(Instant::now() + THROTTLE_CHECK)
+        } else {
+            let step = {
+                let (manager, it) = (Arc::clone(&manager), Arc::clone(&it));
+                move || {
+                    let next = manager.advance_move(&it, &mut copy, &mut attempts);
+                    (copy, attempts, next)
+                }
+            };
+            let next;
+            (copy, attempts, next) = manager.moves().pool.run(step).await;
+            match next {
+                Ok(NextStep::Continue { copied_bytes }) => {
+                    manager.moves().limit.record(copied_bytes);
+                    continue;
+                }
+                Ok(NextStep::Wait) => Instant::now() + SHORTAGE_PAUSE,
+                Ok(NextStep::Done) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        drop(manager);
+        tokio::select! {
+            () = tokio::time::sleep_until(pause) => {}
+            () = it.cancelled.notified() => {}
+        }
+    };
+    drop((slot, copy));
+    if let Some(manager) = manager.upgrade() {
+        let end = {
+            let manager = Arc::clone(&manager);
+            move || manager.end_move(&it, ended)
+        };
+        manager.moves().pool.run(end).await;
+    }
+}

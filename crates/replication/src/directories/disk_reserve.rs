@@ -1,0 +1,284 @@
+//! Keeps a part of each disk free, so that a node whose disk fills up continues to work.
+//!
+//! While less than the reserve is free, producers are refused, and followers stop fetching. If others are in sync, the
+//! replicas are withdrawn (`reported_directories`), so that producers continue with brokers that have room. Everything
+//! else may use the reserve: internal topics, transaction markers, metadata, checkpoints, and the files that deletions
+//! write.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dohle_model::TopicPartition;
+use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
+
+use crate::directories::hosted_directory::{Checkpoint, HostedDirectory, is_no_space};
+use crate::directories::spare_space;
+use crate::leading::append_completion::ProduceError;
+use crate::partition::Partition;
+use crate::removal::truncated_records::{TruncatedRetention, missing_bytes};
+use crate::replica_manager::ReplicaManager;
+
+/// The free space is read this often if nothing can use it up before.
+const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Reading the free space takes microseconds, but wakes a thread.
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Producers are expected to fill the page cache no faster than this.
+const WRITTEN_BYTES_PER_MS_MAX: u64 = 4 * 1024 * 1024;
+
+/// The number of free bytes from which producers may continue. More than the reserve, so that each deletion does not
+/// let in a few records at a time.
+pub(crate) fn resume_bytes(total_bytes: u64) -> u64 {
+    let reserve = reserve_bytes(total_bytes);
+    reserve + reserve / 2
+}
+
+/// Whether the disk has too little space for records of producers, given whether it had before.
+fn is_short(space: DiskSpace, was_short: bool) -> bool {
+    let needed = if was_short { resume_bytes(space.total_bytes) } else { reserve_bytes(space.total_bytes) };
+    space.usable_bytes < needed
+}
+
+/// Whether even the reserve is used up, given whether it was before. The spare space may just have been released.
+fn is_used_up(space: DiskSpace, was_used_up: bool) -> bool {
+    spare_space::is_needed(space) || (was_used_up && space.usable_bytes < reserve_bytes(space.total_bytes) / 2)
+}
+
+/// When to read the free space again: before the fastest producer could use up the reserve.
+fn next_sample(space: DiskSpace, is_short: bool) -> Duration {
+    if is_short {
+        return SAMPLE_INTERVAL_MAX;
+    }
+    let left = space.usable_bytes.saturating_sub(reserve_bytes(space.total_bytes));
+    Duration::from_millis(left / WRITTEN_BYTES_PER_MS_MAX).clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
+}
+
+/// The reserve of the disk that holds a log directory.
+#[derive(Debug, Default)]
+pub(crate) struct DiskReserve {
+    is_short: AtomicBool,
+    is_used_up: AtomicBool,
+    /// As last read, for messages and metrics.
+    usable_bytes: AtomicU64,
+    total_bytes: AtomicU64,
+}
+
+impl DiskReserve {
+    /// Whether records of producers are refused. Read for every append.
+    pub(crate) fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Relaxed)
+    }
+
+    /// Whether the followers of any topics wait for space.
+    pub(crate) fn stops_followers(&self) -> bool {
+        self.is_short() || self.is_used_up.load(Ordering::Relaxed)
+    }
+
+    /// The size and free space of the disk, as last read. Zeros before that.
+    pub(crate) fn space(&self) -> DiskSpace {
+        DiskSpace {
+            total_bytes: self.total_bytes.load(Ordering::Relaxed),
+            usable_bytes: self.usable_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns whether replicas have lost or gained room.
+    fn set(&self, space: DiskSpace, is_short: bool) -> bool {
+        self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
+        self.usable_bytes.store(space.usable_bytes, Ordering::Relaxed);
+        let is_used_up = is_used_up(space, self.is_used_up.load(Ordering::Relaxed));
+        let was_used_up = self.is_used_up.swap(is_used_up, Ordering::Relaxed);
+        self.is_short.swap(is_short, Ordering::Relaxed) != is_short || was_used_up != is_used_up
+    }
+}
+
+/// A size for people, in the unit that suits it.
+fn size(bytes: u64) -> String {
+    const MB: u64 = 1_000_000;
+    let (unit, name) = if bytes < 1000 * MB { (MB, "MB") } else { (1000 * MB, "GB") };
+    format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
+}
+
+impl HostedDirectory {
+    /// Whether the disk is almost full, so that records of producers are refused.
+    #[must_use]
+    pub fn is_almost_full(&self) -> bool {
+        self.reserve().is_short()
+    }
+
+    /// The size and free space of the disk as of the last look, at most a second ago. Zeros before the first one.
+    #[must_use]
+    pub fn recent_space(&self) -> DiskSpace {
+        self.reserve().space()
+    }
+
+    /// The refusal of records while the disk is almost full.
+    fn refusal(&self) -> ProduceError {
+        let DiskSpace { total_bytes, usable_bytes } = self.recent_space();
+        let (path, free, needed) = (self.path().display(), size(usable_bytes), size(resume_bytes(total_bytes)));
+        let message =
+            format!("the disk of {path} is almost full: {free} free, {needed} needed to accept records again");
+        ProduceError::NoSpace(message.into())
+    }
+
+    /// Deletes the folder of a partition that could not be renamed. A full disk may have no room for the longer name.
+    /// After any other error, the directory is offline. Blocks.
+    pub(crate) fn remove_at_once(&self, disk: &dyn Disk, topic_partition: &TopicPartition, error: io::Error) {
+        let folder = self.log_directory().partition_path(topic_partition);
+        let remove = || {
+            // If the process ends meanwhile, the next start needs this file to explain the folder.
+            for entry in
+                disk.list(&folder)?.iter().filter(|entry| !entry.is_directory && entry.name != "partition.metadata")
+            {
+                disk.remove_file(&folder.join(&entry.name))?;
+            }
+            disk.remove_directory_all(&folder)
+        };
+        let removed = if is_no_space(&error) { remove() } else { Err(error) };
+        if let Err(error) = removed {
+            self.fail(&error);
+        }
+    }
+
+    /// Applies a look at the disk's free space. Returns when to look again. `prepare` runs before producers may
+    /// continue; they wait for another look if it returns false. Blocks as long as `prepare` does.
+    pub(crate) fn on_space(&self, space: DiskSpace, prepare: impl FnOnce() -> bool) -> Duration {
+        let was_short = self.is_almost_full();
+        let is_short = is_short(space, was_short) || (was_short && !prepare());
+        if self.reserve().set(space, is_short) {
+            self.notify();
+        }
+        let (directory, free_bytes) = (self.path().display(), space.usable_bytes);
+        let needed_bytes = resume_bytes(space.total_bytes);
+        if is_short && !was_short {
+            tracing::warn!(
+                %directory,
+                free_bytes,
+                needed_bytes,
+                "the disk is almost full; producers have to wait: delete records or topics, or enlarge the disk"
+            );
+        } else if was_short && !is_short {
+            tracing::info!(%directory, free_bytes, needed_bytes, "the disk has room again; producers may continue");
+        }
+        next_sample(space, is_short)
+    }
+}
+
+impl Partition {
+    /// Whether this replica cannot take over records of others until the disk has room. Internal topics may use the
+    /// reserve: without them, groups and transactions would stop.
+    #[must_use]
+    pub fn waits_for_space(&self) -> bool {
+        let reserve = self.directory().reserve();
+        if self.topic_partition().topic.is_internal() {
+            reserve.is_used_up.load(Ordering::Relaxed)
+        } else {
+            reserve.is_short()
+        }
+    }
+
+    /// Why records of producers are refused, if they are. Those of internal topics are accepted as long as there is any
+    /// room.
+    pub(crate) fn refusal_for_space(&self) -> Option<ProduceError> {
+        let is_refused = self.directory().is_almost_full() && !self.topic_partition().topic.is_internal();
+        is_refused.then(|| self.directory().refusal())
+    }
+}
+
+/// Follows the free space of the disk that holds the log directory at `position`. A task for each: a disk that hangs
+/// does not answer.
+pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
+    let mut is_first_look = true;
+    while let Some(manager) = manager.upgrade() {
+        let directory = Arc::clone(&manager.directories()[position]);
+        if directory.failure().is_some() {
+            return;
+        }
+        let upkeep = Arc::clone(&directory.pools().upkeep);
+        let counts_truncated = std::mem::take(&mut is_first_look);
+        let look = move || {
+            let disk = &*manager.environment().disk;
+            // If this fails, the next write shows whether the disk works.
+            let Ok(mut space) = disk.space(directory.path()) else { return SAMPLE_INTERVAL_MAX };
+            if counts_truncated || (missing_bytes(space) > 0 && directory.truncated_bytes() > 0) {
+                directory.delete_truncated(manager.environment(), TruncatedRetention::default(), missing_bytes(space));
+                space = disk.space(directory.path()).unwrap_or(space);
+            }
+            let pause = directory.on_space(space, || {
+                // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
+                Checkpoint::ALL.into_iter().all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
+            });
+            if spare_space::is_needed(space) {
+                spare_space::release_if_needed(disk, directory.path());
+            } else if space.usable_bytes >= resume_bytes(space.total_bytes) {
+                // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
+                let _ = spare_space::set_aside(disk, directory.path(), space);
+            }
+            pause
+        };
+        let pause = upkeep.run(look).await;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1024 * 1024 * 1024;
+
+    fn space(total_bytes: u64, usable_bytes: u64) -> DiskSpace {
+        DiskSpace { total_bytes, usable_bytes }
+    }
+
+    #[test]
+    fn reserve_is_five_percent_and_at_most_two_gib() {
+        let cases = [(0, 0), (20_000, 1000), (20 * GIB, GIB), (40 * GIB, 2 * GIB), (8000 * GIB, 2 * GIB)];
+        for (total, reserve) in cases {
+            assert_eq!(reserve_bytes(total), reserve, "of {total}");
+        }
+    }
+
+    #[test]
+    fn producers_continue_at_one_and_a_half_times_the_reserve() {
+        // In percent of a disk with 100 GiB, of which 2 are reserved.
+        let mut was_short = false;
+        let free = [50, 3, 2, 1, 0, 2, 2, 3, 2, 1, 50];
+        let short = free.map(|gib| {
+            was_short = is_short(space(100 * GIB, gib * GIB), was_short);
+            was_short
+        });
+        assert_eq!(short, [false, false, false, true, true, true, true, false, false, true, false]);
+        assert!(!is_short(space(0, 0), false), "some file systems do not know their size");
+    }
+
+    #[test]
+    fn internal_topics_lose_their_room_with_the_reserve() {
+        let mut was_used_up = false;
+        let used_up = [1000, 100, 9, 7, 17, 1000, 1100, 9].map(|mib| {
+            was_used_up = is_used_up(space(100 * GIB, mib * 1024 * 1024), was_used_up);
+            was_used_up
+        });
+        assert_eq!(used_up, [false, false, false, true, true, true, false, false]);
+        assert!(!is_used_up(space(0, 0), false));
+    }
+
+    #[test]
+    fn free_space_is_read_before_producers_can_use_up_the_reserve() {
+        let total = 100 * GIB;
+        let mut usable = total;
+        // The fastest producer, seen by the sampler only.
+        while !is_short(space(total, usable), false) {
+            let pause = next_sample(space(total, usable), false);
+            usable -= u64::try_from(pause.as_millis()).unwrap() * WRITTEN_BYTES_PER_MS_MAX;
+        }
+        assert!(usable > 2 * GIB * 8 / 10, "{usable} bytes are left");
+        assert_eq!(next_sample(space(total, usable), true), SAMPLE_INTERVAL_MAX);
+    }
+
+    #[test]
+    fn sizes_have_a_fitting_unit() {
+        assert_eq!([0, 2_560_000, 3_000_000_000].map(size), ["0.0 MB", "2.5 MB", "3.0 GB"]);
+    }
+}

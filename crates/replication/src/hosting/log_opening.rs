@@ -1,0 +1,572 @@
+//! Chooses the log directory of a partition, opens its log, and sets aside logs that the cluster does not know.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_config::TopicConfig;
+use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
+use dohle_metadata::founding::Founding;
+use dohle_metadata::{Image, PartitionImage, TopicImage};
+use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
+use dohle_seams::{Fault, OffloadExt, RandomnessExt};
+
+use crate::directories::current_directory::ChosenDirectory;
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::leading::record_source::{MirrorLeadership, RecordSource};
+use crate::partition::Partition;
+use crate::replica_manager::{ReplicaManager, StartError};
+
+/// A partition to host.
+#[derive(Clone, Debug)]
+pub(crate) struct Placement {
+    /// The partition has just been placed on this broker, so a missing log is expected.
+    pub(crate) is_new: bool,
+    pub(crate) topic_partition: TopicPartition,
+    /// The topic that contains the partition.
+    pub(crate) topic: Arc<TopicImage>,
+    pub(crate) config: Arc<TopicConfig>,
+    /// Of the image that places it here.
+    pub(crate) metadata_offset: i64,
+    /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
+    pub(crate) leader_retains_deletes: bool,
+    /// The rebuilt founding, while the partition awaits its first election in it.
+    pub(crate) awaited_founding: Option<Founding>,
+    /// These two change only together with the leader epoch.
+    pub(crate) source: RecordSource,
+    pub(crate) mirror: Option<Box<MirrorLeadership>>,
+}
+
+impl Placement {
+    /// Whether both want the same of the partition.
+    pub(crate) fn is_same_state(&self, other: &Self) -> bool {
+        let is_same = self.topic.id == other.topic.id && self.image() == other.image();
+        is_same && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
+    }
+
+    /// The partition's metadata.
+    pub(crate) fn image(&self) -> &PartitionImage {
+        self.topic.partition(self.topic_partition.partition).expect("the topic has the partition")
+    }
+}
+
+/// A placement, with the opened partition or the reason why it could not be opened.
+pub(crate) type OpenResult = (Placement, Result<Arc<Partition>, StartError>);
+
+/// A placement with the directory that holds its log, or will hold it, or the reason why there is none.
+pub(crate) type DirectoryChoice = (Placement, Result<Arc<HostedDirectory>, StartError>);
+
+/// What a start has found in the log directories.
+#[derive(Default)]
+pub(crate) struct FoundFolders {
+    /// Partitions that were deleted or moved away.
+    pub(crate) strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+    /// Hosted partitions whose folders do not name the cluster that placed them.
+    pub(crate) unsigned: Vec<(Arc<HostedDirectory>, TopicPartition, TopicId)>,
+    /// Folders that another one replaces: a crash has interrupted the end of a move.
+    pub(crate) replaced: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+}
+
+/// Whether the partition's folder already existed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Folder {
+    Found,
+    Made,
+}
+
+/// The maximum number of partitions named in one log line.
+const NAMED_MAX: usize = 10;
+
+impl ReplicaManager {
+    /// Opens the logs of partitions in a directory, and returns them in the order of `placements`. Blocks.
+    pub(crate) fn open_logs(&self, directory: &Arc<HostedDirectory>, placements: Vec<Placement>) -> Vec<OpenResult> {
+        let mut missing = Vec::new();
+        let found = self.find_or_make_folders(directory, &placements);
+        let open_one = |(placement, found): (Placement, io::Result<Folder>)| {
+            let opened = match found {
+                Ok(folder) => {
+                    if folder == Folder::Made && !placement.is_new {
+                        missing.push(placement.topic_partition.clone());
+                    }
+                    let opened = self.open_log(&placement, directory, folder);
+                    // The partition may no longer belong here when there is room again.
+                    if opened.is_err() && folder == Folder::Made && directory.failure().is_none() {
+                        let _operation = directory.operation();
+                        directory.log_directory().unmake_partition_folder(&placement.topic_partition);
+                    }
+                    opened
+                }
+                Err(error) => Err(self.storage(directory, error)),
+            };
+            (placement, opened)
+        };
+        let opened = placements.into_iter().zip(found).map(open_one).collect();
+        warn_of_missing_logs(&missing);
+        opened
+    }
+
+    /// Removes the clean-shutdown markers of earlier runs, because logs are written from now on.
+    pub(crate) async fn forget_clean_shutdowns(self: &Arc<Self>) -> Result<(), StartError> {
+        let manager = Arc::clone(self);
+        let forget = move || {
+            manager.directories().iter().try_for_each(|directory| {
+                let forgotten = directory.log_directory().forget_clean_shutdown();
+                forgotten.map_err(|error| manager.storage(directory, error))
+            })
+        };
+        self.environment().offload.run(forget).await
+    }
+
+    /// Returns the directory that holds each partition. A new partition goes to the directory that the controller
+    /// assigned, or else to the one with the fewest partitions among those that accept new ones. Fails for a
+    /// partition whose directory is offline: it must not be recreated empty elsewhere.
+    ///
+    /// A directory that does not answer within `patience` gets no partitions.
+    pub(crate) async fn choose_directories(
+        self: &Arc<Self>,
+        placements: Vec<Placement>,
+        patience: Option<Duration>,
+    ) -> Vec<DirectoryChoice> {
+        let online: Vec<_> = self.directories().iter().filter(|directory| directory.failure().is_none()).collect();
+        let some_offline = online.len() < self.directories().len() || !self.unopened_directories().is_empty();
+        if let [only] = online[..]
+            && !some_offline
+        {
+            return placements.into_iter().map(|placement| (placement, Ok(Arc::clone(only)))).collect();
+        }
+        let placements = Arc::new(placements);
+        let asked = Arc::clone(&placements);
+        let found = self.ask_directories(patience, move |_, directory| {
+            let has_log = |placement: &Placement| {
+                directory.log_directory().has_partition(&placement.topic_partition).unwrap_or_else(|error| {
+                    directory.fail(&error);
+                    false
+                })
+            };
+            asked.iter().map(has_log).collect::<Vec<_>>()
+        });
+        let found = found.await;
+        let is_found = |number: usize| found.iter().any(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]));
+        let is_missing = |(number, placement): &(usize, &Placement)| !placement.is_new && !is_found(*number);
+        let missing: Vec<_> = placements.iter().enumerate().filter(is_missing).map(|(number, _)| number).collect();
+        let mut elsewhere = BTreeSet::new();
+        if some_offline && !missing.is_empty() {
+            let (asked, missing) = (Arc::clone(&placements), Arc::new(missing));
+            let moved = self.ask_directories(patience, move |manager, directory| {
+                let has_moved = |number: &usize| {
+                    let placement = &asked[*number];
+                    manager.has_moved_offline(directory, placement.topic.id, &placement.topic_partition)
+                };
+                missing.iter().copied().filter(has_moved).collect::<Vec<_>>()
+            });
+            elsewhere.extend(moved.await.into_iter().filter_map(|(_, moved)| moved).flatten());
+        }
+        let mut counts: BTreeMap<DirectoryId, usize> = BTreeMap::new();
+        for partition in self.partitions() {
+            *counts.entry(partition.directory().id()).or_default() += 1;
+        }
+        let is_silent = found.iter().any(|(directory, logs)| logs.is_none() && directory.failure().is_none());
+        let mut choose = |number: usize, placement: &Placement| {
+            let with_log = found.iter().find(|(_, logs)| logs.as_ref().is_some_and(|logs| logs[number]));
+            if let Some((directory, _)) = with_log {
+                *counts.entry(directory.id()).or_default() += 1;
+                return Some(Arc::clone(directory));
+            }
+            // The log may be in the directory that does not answer.
+            if elsewhere.contains(&number) || (is_silent && !placement.is_new) {
+                return None;
+            }
+            let answering = || found.iter().filter(|(_, logs)| logs.is_some()).map(|(directory, _)| directory);
+            let assigned = placement.image().directory_of(self.node_id());
+            let is_elsewhere = some_offline
+                && assigned.is_some_and(|id| {
+                    !matches!(id, DirectoryId::UNASSIGNED | DirectoryId::MIGRATING)
+                        && online.iter().all(|directory| directory.id() != id)
+                });
+            let preferred = self.moves().take_preferred(&placement.topic_partition);
+            let chosen = answering()
+                .find(|directory| Some(directory.id()) == preferred)
+                .or_else(|| answering().find(|directory| Some(directory.id()) == assigned))
+                .or_else(|| {
+                    // If every directory is cordoned, the controller does not know yet; host the partition anyway.
+                    let emptiest = answering().min_by_key(|it| {
+                        (self.is_cordoned(it), it.is_almost_full(), counts.get(&it.id()).copied().unwrap_or(0))
+                    });
+                    // As in Kafka: a missing log may be in the offline directory. Creating an
+                    // empty one here would hide it.
+                    emptiest.filter(|_| !is_elsewhere && (placement.is_new || !some_offline))
+                })?;
+            *counts.entry(chosen.id()).or_default() += 1;
+            Some(Arc::clone(chosen))
+        };
+        let mut choose_or_fail = |(number, placement): (usize, &Placement)| {
+            choose(number, placement).ok_or_else(|| {
+                let partition = placement.topic_partition.clone();
+                if is_silent { StartError::Unanswered(partition) } else { StartError::NoDirectory(partition) }
+            })
+        };
+        let directories: Vec<_> = placements.iter().enumerate().map(&mut choose_or_fail).collect();
+        let placements = Arc::try_unwrap(placements).unwrap_or_else(|shared| shared.to_vec());
+        placements.into_iter().zip(directories).collect()
+    }
+
+    /// Finds the folder of each partition, or durably creates it. Blocks.
+    fn find_or_make_folders(
+        &self,
+        directory: &Arc<HostedDirectory>,
+        placements: &[Placement],
+    ) -> Vec<io::Result<Folder>> {
+        let log_directory = directory.log_directory();
+        let find_or_make = |placement: &Placement| {
+            // One for each folder: if none ends for a while, the disk counts as failed.
+            let _operation = directory.operation();
+            let _name = directory.lock_folder_name(&placement.topic_partition);
+            if log_directory.has_partition(&placement.topic_partition)? {
+                return Ok(Folder::Found);
+            }
+            let metadata = signed_metadata(directory, placement.topic.id, placement.metadata_offset);
+            log_directory.make_partition_folder(&placement.topic_partition, &metadata)?;
+            Ok(Folder::Made)
+        };
+        let mut folders: Vec<io::Result<Folder>> = placements.iter().map(find_or_make).collect();
+        if folders.iter().any(|folder| matches!(folder, Ok(Folder::Made)))
+            && let Err(error) = log_directory.sync_names()
+        {
+            for folder in &mut folders {
+                let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
+                *folder = Err(copy.unwrap_or_else(|| error.kind().into()));
+            }
+        }
+        folders
+    }
+
+    /// Opens one log. Blocks.
+    fn open_log(
+        &self,
+        placement: &Placement,
+        directory: &Arc<HostedDirectory>,
+        folder: Folder,
+    ) -> Result<Arc<Partition>, StartError> {
+        let Placement { topic_partition, topic, config, .. } = placement;
+        let topic_id = topic.id;
+        let log_directory = directory.log_directory();
+        let environment = self.environment();
+        // The folder of a new partition is there if an earlier attempt to open its log has failed.
+        let existing = folder == Folder::Found && !placement.is_new;
+        let open = |existing: bool| {
+            // Checkpoints describe the existing log, not a new one created under the same name.
+            let known = |offset: Offset| if existing { offset } else { Offset(0) };
+            PartitionLog::open(OpenOptions {
+                disk: Arc::clone(&environment.disk),
+                open_files: Arc::clone(self.open_files()),
+                directory: log_directory.partition_path(topic_partition),
+                topic_partition: topic_partition.clone(),
+                topic_id,
+                config: Arc::clone(config),
+                recovery_point: known(log_directory.recovery_point(topic_partition)),
+                log_start_offset: known(log_directory.log_start_offset(topic_partition)),
+                cleaned_end: known(log_directory.cleaned_end(topic_partition)),
+                // A log that is restored has not taken part in the last shutdown.
+                clean_shutdown: log_directory.was_cleanly_shut_down() && placement.awaited_founding.is_none(),
+                producer_id_expiration_ms: self.producer_id_expiration_ms(),
+                producer_budget: self.producer_budget().cloned(),
+                now_ms: environment.clock.now_ms(),
+            })
+        };
+        let mut known_high_watermark = if existing { log_directory.high_watermark(topic_partition) } else { Offset(0) };
+        let is_of_deleted_topic = || {
+            let metadata = log_directory.partition_metadata(topic_partition);
+            matches!(metadata, Ok(Some(metadata)) if was_placed_by(directory, &metadata, placement.metadata_offset))
+        };
+        let opened = open(existing);
+        if let Err(LogError::TopicId { found, .. }) = &opened {
+            self.check_folder_is_unused(directory, topic_partition, *found)?;
+        }
+        let opened = match opened {
+            Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
+                tracing::warn!(%topic_partition, %topic_id, %found, "set aside the log of an earlier topic of this name");
+                self.set_aside(directory, topic_partition, "stray").map_err(|error| self.storage(directory, error))?;
+                known_high_watermark = Offset(0);
+                open(false)
+            }
+            other => other,
+        };
+        let log = opened.map_err(|source| {
+            if let LogError::Storage { source, .. } = &source {
+                directory.fail(source);
+            }
+            StartError::Log { topic_partition: topic_partition.clone(), source }
+        })?;
+        Ok(Partition::new(
+            topic_partition.clone(),
+            Arc::clone(config),
+            log,
+            known_high_watermark,
+            ChosenDirectory::new(self.shared_directories(), directory),
+            self.traffic().of(topic_id, &topic_partition.topic),
+            Arc::clone(environment),
+        ))
+    }
+
+    /// Checks that no other partition uses the folder of `topic_partition`, which has the topic id `found`. On a disk
+    /// that ignores case, several names lead to one folder.
+    fn check_folder_is_unused(
+        &self,
+        directory: &HostedDirectory,
+        topic_partition: &TopicPartition,
+        found: TopicId,
+    ) -> Result<(), StartError> {
+        if let Some(owner) = self.name_of_existing_topic(found) {
+            let (topic_partition, directory) = (topic_partition.clone(), directory.path().to_owned());
+            return Err(StartError::FolderTaken { topic_partition, directory, owner });
+        }
+        if self.has_leaving_twin(topic_partition) {
+            return Err(StartError::FolderInUse(topic_partition.clone()));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn storage(&self, directory: &HostedDirectory, source: io::Error) -> StartError {
+        directory.fail(&source);
+        StartError::Directory { path: directory.log_directory().path().to_owned(), source }
+    }
+
+    /// Renames a partition's folder to end in `-delete` or `-stray`. `LogDirectory::sync_names` makes the new name
+    /// durable. Blocks.
+    pub(crate) fn set_aside(
+        &self,
+        directory: &HostedDirectory,
+        topic_partition: &TopicPartition,
+        suffix: &str,
+    ) -> io::Result<std::path::PathBuf> {
+        let unique = hex::encode(self.environment().randomness.uuid().0);
+        directory.log_directory().set_aside(topic_partition, &unique, suffix)
+    }
+
+    /// Compares the partitions' folders with `image`. Changes nothing: a start that is refused leaves them as they
+    /// were.
+    ///
+    /// # Errors
+    /// [`StartError::Unexplained`] for folders that the image neither places here nor is known to have dropped,
+    /// [`StartError::Duplicate`], or the disk's error.
+    pub(crate) async fn explain_folders(self: &Arc<Self>, image: &Arc<Image>) -> Result<FoundFolders, StartError> {
+        let (manager, image) = (Arc::clone(self), Arc::clone(image));
+        self.environment().offload.run(move || manager.explain_folders_now(&image)).await
+    }
+
+    fn explain_folders_now(&self, image: &Image) -> Result<FoundFolders, StartError> {
+        let mut found = FoundFolders::default();
+        let mut placed: BTreeMap<TopicPartition, &Arc<HostedDirectory>> = BTreeMap::new();
+        for directory in self.directories() {
+            let storage = |error| self.storage(directory, error);
+            let log_directory = directory.log_directory();
+            let mut unexplained = Vec::new();
+            for topic_partition in log_directory.partitions().map_err(storage)? {
+                let metadata = log_directory.partition_metadata(&topic_partition).map_err(|source| {
+                    if let LogError::Storage { source, .. } = &source {
+                        directory.fail(source);
+                    }
+                    StartError::Log { topic_partition: topic_partition.clone(), source }
+                })?;
+                let topic = image.topic(&topic_partition.topic).filter(|topic| {
+                    let partition = topic.partition(topic_partition.partition);
+                    let is_same = metadata.as_ref().is_none_or(|metadata| metadata.topic_id == topic.id);
+                    is_same && partition.is_some_and(|partition| partition.replicas.contains(&self.node_id()))
+                });
+                if let Some(topic) = topic {
+                    if metadata.is_none_or(|metadata| metadata.placed_by.is_none()) {
+                        found.unsigned.push((Arc::clone(directory), topic_partition.clone(), topic.id));
+                    }
+                    if let Some(other) = placed.insert(topic_partition.clone(), directory) {
+                        let replaced = self.replaced_by_move(&topic_partition, [other, directory]);
+                        if let Some(replaced) = replaced.map_err(storage)? {
+                            found.replaced.push((Arc::clone(replaced), topic_partition));
+                            continue;
+                        }
+                        let directories = [other.path().to_owned(), directory.path().to_owned()];
+                        return Err(StartError::Duplicate { topic_partition, directories });
+                    }
+                    continue;
+                }
+                let is_explained = match &metadata {
+                    Some(metadata)
+                        if let Some(owner) = self.placed_under_other_name(image, &topic_partition, metadata) =>
+                    {
+                        let has_own_folder = self.has_folder_of(&owner, metadata.topic_id);
+                        // A disk that ignores case may list a name in another case than it was created with.
+                        if has_own_folder && owner.topic.eq_ignore_ascii_case(&topic_partition.topic) {
+                            continue;
+                        }
+                        // Otherwise this is no copy, but the only log of that partition.
+                        has_own_folder
+                    }
+                    Some(metadata) => {
+                        let moved_away = image.topic_by_id(metadata.topic_id).is_some_and(|topic| {
+                            topic.name == topic_partition.topic && topic.partition(topic_partition.partition).is_some()
+                        });
+                        moved_away || was_placed_by(directory, metadata, image.metadata_offset())
+                    }
+                    None => {
+                        let folder = log_directory.partition_path(&topic_partition);
+                        if !is_partition_folder(&*self.environment().disk, &folder).map_err(storage)? {
+                            continue;
+                        }
+                        false
+                    }
+                };
+                if is_explained {
+                    found.strays.push((Arc::clone(directory), topic_partition));
+                } else {
+                    unexplained.push(topic_partition);
+                }
+            }
+            if !unexplained.is_empty() {
+                let directory = directory.path().to_owned();
+                return Err(StartError::Unexplained { directory, partitions: name_some(&unexplained) });
+            }
+        }
+        Ok(found)
+    }
+
+    /// The partition to which a folder belongs by its topic id, if that has another name and is placed on this broker.
+    fn placed_under_other_name(
+        &self,
+        image: &Image,
+        folder: &TopicPartition,
+        metadata: &PartitionMetadata,
+    ) -> Option<TopicPartition> {
+        let topic = image.topic_by_id(metadata.topic_id).filter(|topic| topic.name != folder.topic)?;
+        let is_placed = topic.partition(folder.partition)?.replicas.contains(&self.node_id());
+        is_placed.then(|| TopicPartition { topic: topic.name.clone(), partition: folder.partition })
+    }
+
+    /// Whether the name of a partition leads to a folder with this topic id. Blocks.
+    fn has_folder_of(&self, topic_partition: &TopicPartition, topic_id: TopicId) -> bool {
+        self.directories().iter().any(|directory| {
+            let metadata = directory.log_directory().partition_metadata(topic_partition);
+            matches!(metadata, Ok(Some(metadata)) if metadata.topic_id == topic_id)
+        })
+    }
+
+    /// Renames the folders of partitions that were deleted or moved away while this node did not follow the metadata:
+    /// they are kept, and no longer served.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub(crate) async fn set_strays_aside(
+        self: &Arc<Self>,
+        strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+    ) -> Result<(), StartError> {
+        let manager = Arc::clone(self);
+        let job = move || {
+            for (directory, topic_partition) in &strays {
+                let path = match manager.set_aside(directory, topic_partition, "stray") {
+                    Ok(path) => path,
+                    // A full disk may have no room for the longer name. The folder does no harm: it names its topic.
+                    Err(error) if Fault::of(&error) == Fault::Shortage => continue,
+                    Err(error) => return Err(manager.storage(directory, error)),
+                };
+                tracing::warn!(
+                    %topic_partition,
+                    path = %path.display(),
+                    "set aside the log of a partition that the cluster does not place here"
+                );
+            }
+            for directory in manager.directories() {
+                let log_directory = directory.log_directory();
+                log_directory.sync_names().map_err(|error| manager.storage(directory, error))?;
+                if !log_directory.was_cleanly_shut_down()
+                    && !log_directory.partitions().map_err(|error| manager.storage(directory, error))?.is_empty()
+                {
+                    let path = log_directory.path().display();
+                    tracing::info!(directory = %path, "recovering a log directory that was not shut down cleanly");
+                }
+            }
+            Ok(())
+        };
+        self.environment().offload.run(job).await
+    }
+
+    /// Names this cluster in the folders of partitions that an earlier release has made.
+    pub(crate) fn sign_folders_in_background(
+        self: &Arc<Self>,
+        unsigned: &[(Arc<HostedDirectory>, TopicPartition, TopicId)],
+        metadata_offset: i64,
+    ) {
+        for directory in self.directories() {
+            let is_here = |(at, ..): &(Arc<HostedDirectory>, TopicPartition, TopicId)| Arc::ptr_eq(at, directory);
+            let unsigned: Vec<_> = unsigned.iter().filter(|it| is_here(it)).cloned().collect();
+            if unsigned.is_empty() {
+                continue;
+            }
+            directory.pools().upkeep.spawn(Box::new(move || {
+                for (directory, topic_partition, topic_id) in unsigned {
+                    let metadata = signed_metadata(&directory, topic_id, metadata_offset);
+                    match directory.log_directory().write_partition_metadata(&topic_partition, &metadata) {
+                        // Deleted meanwhile.
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                        Err(error) => tracing::warn!(%topic_partition, %error, "cannot write partition.metadata"),
+                        Ok(()) => {}
+                    }
+                }
+            }));
+        }
+    }
+
+    /// Deletes the folders that earlier runs set aside for deletion.
+    pub(crate) fn remove_leftovers_in_background(self: &Arc<Self>) {
+        for directory in self.directories() {
+            let (manager, at) = (Arc::clone(self), Arc::clone(directory));
+            directory.pools().deletions.spawn(Box::new(move || {
+                let is_kept = |folder: &std::path::Path| manager.shows_offline_move(folder);
+                if let Err(error) = at.log_directory().remove_leftovers(is_kept) {
+                    let path = at.path().display();
+                    tracing::warn!(%path, %error, "cannot delete the folders that earlier runs set aside for deletion");
+                }
+            }));
+        }
+    }
+}
+
+/// The content of `partition.metadata` for a partition that this cluster places in a directory.
+pub(crate) fn signed_metadata(
+    directory: &HostedDirectory,
+    topic_id: TopicId,
+    metadata_offset: i64,
+) -> PartitionMetadata {
+    let cluster_id = directory.log_directory().meta().cluster_id.clone();
+    PartitionMetadata { topic_id, placed_by: Some(PartitionOrigin { cluster_id, metadata_offset }) }
+}
+
+/// Whether this cluster's metadata, known up to `metadata_offset`, has placed a partition here. Where it no longer
+/// does, the partition was deleted.
+fn was_placed_by(directory: &HostedDirectory, metadata: &PartitionMetadata, metadata_offset: i64) -> bool {
+    metadata.placed_by.as_ref().is_some_and(|placed_by| {
+        placed_by.cluster_id == directory.log_directory().meta().cluster_id
+            && placed_by.metadata_offset <= metadata_offset
+    })
+}
+
+/// The names of partitions, for a message: the first of many.
+fn name_some(partitions: &[TopicPartition]) -> String {
+    let mut names: Vec<String> = partitions.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    if partitions.len() > NAMED_MAX {
+        names.push("...".to_owned());
+    }
+    names.join(",")
+}
+
+/// Warns about partitions whose logs are created although the metadata already knew them. A node that was killed right
+/// after it learned of them has lost nothing. If somebody removed the folders, data is lost, and the operator should
+/// know.
+fn warn_of_missing_logs(missing: &[TopicPartition]) {
+    if missing.is_empty() {
+        return;
+    }
+    tracing::warn!(
+        count = missing.len(),
+        partitions = name_some(missing),
+        "no log found for partitions that the metadata places here: their logs are created anew, without records"
+    );
+}

@@ -1,0 +1,329 @@
+//! What mirroring does to a partition that this broker leads. The crate `mirroring` decides when; nothing here reaches
+//! the source.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use dohle_log::{FollowError, PartitionLog, Waiting, batch_headers};
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::mirrors::MirrorFailureCause;
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_seams::OffloadExt;
+
+use crate::following::halfway;
+use crate::leading::leader_state::LeaderState;
+use crate::leading::record_source::{MirrorLeadership, RecordSource};
+use crate::partition::{Partition, PartitionError};
+use crate::replica_manager::SHORTAGE_PAUSE;
+use crate::traffic::TopicCount;
+
+/// The state of a mirror's log on which a change is based.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorPosition {
+    /// The epoch in which this broker leads.
+    pub leader_epoch: LeaderEpoch,
+    /// The log end offset.
+    pub end: Offset,
+}
+
+/// Why the log of a mirror was not changed as requested.
+#[derive(Debug, thiserror::Error)]
+pub enum MirrorError {
+    /// The position is no longer the current one.
+    #[error("the partition has changed meanwhile")]
+    Outdated,
+    /// A batch is damaged, or the disk has failed.
+    #[error(transparent)]
+    Append(#[from] FollowError),
+}
+
+/// How far a partition that is or was mirrored has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorProgress {
+    /// The epoch in which this broker leads.
+    pub leader_epoch: LeaderEpoch,
+    /// The committed records of the source end here.
+    pub mirrored_end: Offset,
+    /// The last stable offset, as far as all in-sync replicas have confirmed it in this epoch.
+    pub stable_end: Offset,
+    /// Whether a transaction has no committed marker yet.
+    pub has_open_transaction: bool,
+    /// The transactions that this broker has aborted at the stop.
+    pub aborted_transactions: u32,
+    /// Whether producers can be admitted.
+    pub is_reset_committed: bool,
+}
+
+impl Partition {
+    /// The epoch in which this broker leads, if the records come from another cluster.
+    #[must_use]
+    pub fn mirror_epoch(&self) -> Option<LeaderEpoch> {
+        self.role.read().leader().filter(|leader| leader.source == RecordSource::Mirror).map(LeaderState::leader_epoch)
+    }
+
+    /// `None` unless this broker leads, and the topic is or was mirrored.
+    #[must_use]
+    pub fn mirror_progress(&self) -> Option<MirrorProgress> {
+        let (role, reader) = (self.role.read(), self.reader());
+        let (leader, mirror) = role.leader().and_then(|leader| Some((leader, leader.mirror.as_ref()?)))?;
+        let (committed, is_copying) = (self.high_watermark(), leader.source == RecordSource::Mirror);
+        // A log that restarts at the start of its source takes the high watermark along, ahead of its followers.
+        let (stable, replicated) = (reader.last_stable_offset(committed), leader.high_watermark(committed));
+        let own_start = reader.end_offset_for_epoch(LeaderEpoch(mirror.base_epoch.0 - 1)).filter(|_| !is_copying);
+        Some(MirrorProgress {
+            leader_epoch: leader.leader_epoch(),
+            mirrored_end: own_start.map_or(committed, |(_, start)| start),
+            stable_end: replicated.map_or(Offset(0), |replicated| replicated.min(stable)),
+            has_open_transaction: stable < committed,
+            aborted_transactions: u32::try_from(mirror.aborted_transactions).unwrap_or(u32::MAX),
+            is_reset_committed: !is_copying && !mirror.lacks_reset && committed >= leader.epoch_start(),
+        })
+    }
+
+    /// Why a mirror should not fetch now, if it should not.
+    #[must_use]
+    pub fn mirror_obstacle(&self) -> Option<&'static str> {
+        if self.directory().is_almost_full() {
+            return Some("The disk of the leader is almost full.");
+        }
+        let lacks_replicas = self.role.read().leader().is_some_and(|leader| !leader.has_enough_insync_replicas());
+        lacks_replicas.then_some("Too few replicas are in sync.")
+    }
+
+    /// The lowest offset to which a mirror can be truncated. Earlier records are remote, or have replaced others.
+    #[must_use]
+    pub fn truncation_limit(&self) -> Offset {
+        self.reader().local_log_start_offset().max(self.reader().cleaned_end())
+    }
+
+    /// The end of the log when the [`Self::mirror_epoch`] began.
+    #[must_use]
+    pub fn mirror_epoch_start(&self) -> Option<Offset> {
+        self.role.read().leader().filter(|leader| leader.source == RecordSource::Mirror).map(LeaderState::epoch_start)
+    }
+
+    /// The header of the local batch that ends at `end`, if there is one. Blocks.
+    ///
+    /// # Errors
+    /// If the log cannot be read.
+    pub fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, PartitionError> {
+        let (reader, last) = (self.reader(), end.plus(-1));
+        if last < reader.local_log_start_offset() {
+            return Ok(None);
+        }
+        let bytes = reader.read(last, 0, end, true, Waiting::ForDisk).and_then(|slice| {
+            let bytes = slice.file.read_region(slice.position, slice.size_bytes.min(BatchHeader::SIZE_BYTES));
+            bytes.map_err(|error| reader.slice_error(last, error))
+        });
+        Ok(BatchHeader::decode(&bytes.map_err(|error| self.read_error(error))?).ok())
+    }
+
+    /// Appends whole batches of the source, whose high watermark is `source_end`. Returns the new end.
+    ///
+    /// # Errors
+    /// See [`MirrorError`].
+    pub fn append_mirrored(
+        &self,
+        at: MirrorPosition,
+        batches: &Bytes,
+        source_end: Offset,
+    ) -> Result<Offset, MirrorError> {
+        let Some(first) = batch_headers(batches).next() else { return Ok(at.end) };
+        let (reader, now_ms) = (self.reader(), self.environment.clock.now_ms());
+        let end = self.as_mirror(at, |log| {
+            if Some(LeaderEpoch(first.partition_leader_epoch)) < reader.latest_epoch() {
+                // Forgets an epoch without records from before a reversal.
+                log.truncate_to(at.end)?;
+            }
+            // The source has deleted only a part of this batch.
+            let rewinds = first.base_offset < at.end.0 && reader.log_start_offset() == at.end;
+            if rewinds {
+                self.change_mirror(|mirror| mirror.holds_high_watermark = true);
+                self.high_watermark.store(first.base_offset, Ordering::SeqCst);
+            }
+            let appended = self.write_as_mirror(log, |log| log.append_as_follower(batches, at.leader_epoch, now_ms));
+            // Only records that are still behind the source count as those of past producers.
+            let past_end = if reader.log_end_offset() < source_end { source_end } else { at.end };
+            log.limit_followed_producers(at.end, past_end, now_ms);
+            if rewinds {
+                log.raise_log_start_offset(at.end)?;
+                self.high_watermark.store(reader.log_start_offset().0, Ordering::SeqCst);
+                self.change_mirror(|mirror| mirror.holds_high_watermark = false);
+            }
+            appended
+        })?;
+        let records = batch_headers(batches).map(|header| usize::try_from(header.record_count).unwrap_or(0));
+        self.traffic().add(TopicCount::RecordsIn, records.sum());
+        self.traffic().add(TopicCount::BytesIn, batches.len());
+        Ok(end)
+    }
+
+    /// Deletes all records, and continues at `start`, which lies beyond them. Returns the new end. Blocks.
+    ///
+    /// # Errors
+    /// See [`MirrorError`].
+    pub fn skip_mirrored(&self, at: MirrorPosition, start: Offset) -> Result<Offset, MirrorError> {
+        assert!(start > at.end, "a leader skips only forwards");
+        self.as_mirror(at, |log| {
+            self.check_room_for_restart(0)?;
+            self.restart_mirror(log, start).map_err(halfway)?;
+            self.wake_watchers();
+            Ok(())
+        })
+    }
+
+    /// Adopts the log start offset of the source as far as records are committed, unless `epoch` has ended. Blocks.
+    pub fn raise_mirrored_start(&self, epoch: LeaderEpoch, start: Offset) {
+        // An error has taken the partition offline.
+        let _ = self.change_log(|log| {
+            let is_current = self.mirror_epoch() == Some(epoch);
+            if is_current { log.raise_log_start_offset(start.min(self.high_watermark())) } else { Ok(()) }
+        });
+        self.wake_watchers();
+    }
+
+    /// Changes the log if it is still at this position, and returns its end.
+    fn as_mirror(
+        &self,
+        at: MirrorPosition,
+        change: impl FnOnce(&mut PartitionLog) -> Result<(), FollowError>,
+    ) -> Result<Offset, MirrorError> {
+        // The lock keeps another epoch from beginning.
+        let mut log = self.lock_log();
+        if self.mirror_epoch() != Some(at.leader_epoch) || self.reader().log_end_offset() != at.end {
+            return Err(MirrorError::Outdated);
+        }
+        let _operation = self.directory().operation();
+        let changed = change(&mut log);
+        if let Err(FollowError::Storage(error)) = &changed {
+            self.fail(error);
+        }
+        self.reader().confirm();
+        self.wake_followers();
+        self.advance_high_watermark();
+        Ok(changed.map(|()| self.reader().log_end_offset())?)
+    }
+
+    /// Keeps what `write` appends from being committed before the flush that the topic may require.
+    fn write_as_mirror<T>(&self, log: &mut PartitionLog, write: impl FnOnce(&mut PartitionLog) -> T) -> T {
+        let start = self.reader().log_end_offset();
+        self.flushes.begin_writing(start);
+        let written = write(log);
+        let needs_flush = log.needs_flush(self.environment.clock.now_ms());
+        self.flushes.end_writing(needs_flush.then(|| start..self.reader().log_end_offset()));
+        if log.take_rolled() || needs_flush {
+            self.flush_in_background();
+        }
+        written
+    }
+
+    fn change_mirror(&self, change: impl FnOnce(&mut MirrorLeadership)) {
+        if let Some(mirror) = self.role.write().leader_mut().and_then(|leader| leader.mirror.as_mut()) {
+            change(mirror);
+        }
+    }
+
+    fn restart_mirror(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
+        log.restart_at(start, self.environment.clock.now_ms())?;
+        self.flushes.on_truncated(Offset(0));
+        self.high_watermark.store(start.0, Ordering::SeqCst);
+        self.directory().high_watermark_moved();
+        Ok(())
+    }
+
+    /// Carries out the recovery or the reset with which the epoch of `state` begins, if any. Blocks.
+    pub(crate) fn begin_mirror_epoch(&self, log: &mut PartitionLog, state: &mut LeaderState) {
+        let (epoch, reader) = (state.leader_epoch(), self.reader());
+        let Some(mirror) = &mut state.mirror else { return };
+        if let Some((cause, offset)) = mirror.recovery.take().filter(|_| self.restoring_epoch().is_none()) {
+            // The high watermark may go back, which ends all that has relied on it.
+            self.resign();
+            if let Err(error) = self.recover_mirror(log, cause, offset) {
+                self.fail(&halfway(error));
+            }
+        }
+        let end = reader.log_end_offset();
+        let last_epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
+        mirror.lacks_reset = match state.source {
+            RecordSource::Mirror => false,
+            // An earlier leader may have replicated only the markers.
+            RecordSource::Reset => end.0 > 0 && (last_epoch < Some(mirror.base_epoch) || !log.producers().is_empty()),
+            // An unclean leader may have missed the stop, or have only some of its markers. A log without records may
+            // know only the times of producers.
+            RecordSource::Producers | RecordSource::Markers => match last_epoch {
+                Some(last) => {
+                    last < mirror.base_epoch
+                        || self.copied_end(mirror.base_epoch).is_some_and(|end| log.knows_producer_before(end))
+                }
+                None => {
+                    log.producers().iter().map(|it| it.last_timestamp).max().is_some_and(|ms| ms < mirror.changed_at_ms)
+                }
+            },
+        };
+        if mirror.lacks_reset {
+            // The followers of the former epoch may be ahead, and must not commit the reset.
+            self.change_mirror(|former| former.holds_high_watermark = true);
+            if let Some(aborted) = self.reset_producers(log, epoch) {
+                (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted);
+            }
+        }
+    }
+
+    /// Where the copied records end, if the log still has the last of them.
+    fn copied_end(&self, base_epoch: LeaderEpoch) -> Option<Offset> {
+        let (_, end) = self.reader().end_offset_for_epoch(LeaderEpoch(base_epoch.0 - 1))?;
+        self.reader().leader_epoch_at(end.plus(-1)).filter(|epoch| *epoch < base_epoch).map(|_| end)
+    }
+
+    fn recover_mirror(&self, log: &mut PartitionLog, cause: MirrorFailureCause, offset: Offset) -> io::Result<()> {
+        let (reader, from) = (self.reader(), self.reader().log_end_offset().0);
+        if cause != MirrorFailureCause::Diverged || offset == Offset(0) {
+            self.truncate_log(log, reader.local_log_start_offset())?;
+            self.restart_mirror(log, offset)?;
+        } else if offset >= self.truncation_limit() {
+            self.truncate_log(log, offset)?;
+            self.high_watermark.fetch_min(reader.log_end_offset().0, Ordering::SeqCst);
+            self.flushes.on_truncated(reader.log_end_offset());
+        } else {
+            // More would be lost than the failure has told. The partition fails again, with the present facts.
+            return Ok(());
+        }
+        let (topic_partition, to) = (self.topic_partition(), reader.log_end_offset().0);
+        tracing::warn!(%topic_partition, cause = cause.name(), from, to, "a failed mirror continues at another offset");
+        Ok(())
+    }
+
+    /// Returns the number of aborted transactions. After an error, such as a full disk, it tries again later.
+    fn reset_producers(&self, log: &mut PartitionLog, epoch: LeaderEpoch) -> Option<usize> {
+        let now_ms = self.environment.clock.now_ms();
+        let reset = self.write_as_mirror(log, |log| log.reset_producers(epoch, now_ms));
+        if let (Err(FollowError::Storage(error)), Some(this)) = (&reset, self.this.upgrade()) {
+            self.fail(error);
+            self.environment.control_runtime.spawn(async move {
+                tokio::time::sleep(SHORTAGE_PAUSE).await;
+                let pool = Arc::clone(&this.directory().pools().roles);
+                pool.run(move || this.with_open_log(|log| this.retry_reset(log, epoch))).await;
+            });
+        }
+        if let Ok(transactions @ 1..) = reset {
+            let topic_partition = self.topic_partition();
+            tracing::warn!(%topic_partition, transactions, "aborted the transactions that a stopped mirror has left open");
+        }
+        reset.ok()
+    }
+
+    fn retry_reset(&self, log: &mut PartitionLog, epoch: LeaderEpoch) {
+        if self.leader_epoch() == Some(epoch)
+            && let Some(aborted) = self.reset_producers(log, epoch)
+        {
+            if let Some(leader) = self.role.write().leader_mut() {
+                leader.begin_at(self.reader().log_end_offset());
+            }
+            self.change_mirror(|mirror| (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted));
+            self.wake_followers();
+            self.advance_high_watermark();
+        }
+    }
+}
