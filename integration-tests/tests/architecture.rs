@@ -1,5 +1,5 @@
-//! Checks which crates of the workspace depend on which others, and the direction of requests within `broker`.
-//! `docs/architecture.md` shows the same graph.
+//! Checks which crates of the workspace depend on which others, the direction of requests within `broker`, and that
+//! records are removed only by the gates. `docs/architecture.md` shows the same graph, and the gates' reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -211,6 +211,36 @@ const KEPT_IN: [(&str, &[&str]); 2] = [("openraft", &["quorum"]), ("rocksdb", &[
 /// The upper modules of `broker`, each with the only other module that may use it.
 const BROKER_LAYERS: [(&str, &str); 3] = [("node", "lib"), ("dispatch", "node"), ("handlers", "dispatch")];
 
+/// The gates through which records leave a disk or the bucket, with the calls that only they may make.
+const GATES: [(&str, &[&str]); 2] = [
+    (
+        "replication/src/removal",
+        &[
+            ".raise_log_start_offset(",
+            ".raise_start_and_keep(",
+            ".delete_old_segments(high",
+            ".remove_old_segments(",
+            ".remove_uploaded_segments(",
+            ".truncate_to(",
+            ".truncate_and_keep(",
+            ".keep_segments(",
+            "log.restart_at(",
+            "log.restart_after(",
+            "log.replace_with(",
+            "log.replace_segments(",
+            ".set_aside(",
+            ".remove_leftovers(",
+            ".remove_directory_all(",
+        ],
+    ),
+    (
+        "tiering/src/removal",
+        &[".await?.delete(", "bucket().delete(", "bucket.delete(", "manifest.expire(", "manifest.clear("],
+    ),
+];
+/// The crates that can reach the logs or the bucket of a running broker.
+const BEHIND_GATES: [&str; 4] = ["replication", "tiering", "mirroring", "broker"];
+
 /// Each workspace crate, by its name without `dohle-`, with all its direct dependencies.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
@@ -349,4 +379,45 @@ fn use_of_an_upper_layer_is_reported() {
     assert_eq!(forbidden_layers("request", "use crate::{\n    handlers,\n    state,\n};"), ["handlers"]);
     assert_eq!(forbidden_layers("state", "fn f() { super::handlers::handle() }"), ["handlers"]);
     assert!(forbidden_layers("dispatch", "use crate::dispatch::dispatcher; use crate::handlers;").is_empty());
+}
+
+/// The source files of a crate without its tests, by their paths below `crates`.
+fn product_code(name: &str) -> Vec<(String, String)> {
+    let crates = package_folder().join("../crates");
+    let mut code = Vec::new();
+    for file in source_files(&crates.join(name).join("src")) {
+        let path = file.strip_prefix(&crates).unwrap().display().to_string();
+        let text = fs::read_to_string(&file).unwrap();
+        if !path.contains("tests") {
+            code.push((path, text.split("#[cfg(test)]\nmod tests {").next().unwrap().to_owned()));
+        }
+    }
+    code
+}
+
+#[test]
+fn only_the_gates_remove_records() {
+    let code: Vec<_> = BEHIND_GATES.into_iter().flat_map(product_code).collect();
+    for (gate, calls) in GATES {
+        let callers = code.iter().filter(|(_, text)| calls.iter().any(|call| text.contains(call)));
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            callers.map(|(path, _)| path).partition(|path| path.starts_with(gate));
+        assert!(!inside.is_empty(), "{gate} makes none of its calls");
+        assert!(outside.is_empty(), "{outside:?} must name a reason to {gate}");
+    }
+}
+
+#[test]
+fn the_manual_has_each_reason_of_the_gates() {
+    let manual = fs::read_to_string(package_folder().join("../docs/architecture.md")).unwrap();
+    let mut count = 0;
+    for (path, text) in BEHIND_GATES.into_iter().flat_map(product_code) {
+        let Some((_, rest)) = text.split_once("fn reason(").filter(|_| path.contains("/removal")) else { continue };
+        let body = rest.split("\n    }\n").next().unwrap();
+        for reason in body.split('"').skip(1).step_by(2) {
+            assert!(manual.contains(&format!("`{reason}`")), "docs/architecture.md lacks the reason {reason}");
+            count += 1;
+        }
+    }
+    assert!(count >= 25, "only {count} reasons were found");
 }

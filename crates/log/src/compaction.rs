@@ -188,11 +188,13 @@ impl PartitionLog {
                 && found.iter().zip(old).all(|(found, old)| Arc::ptr_eq(found, old))
         });
         let Some(range) = range else {
-            remove_cleaned(&self.folder, old[0].base_offset());
+            self.discard_compacted(compacted);
             return Ok(None);
         };
         let new = &compacted.segment;
-        assert_eq!(new.next_offset(), old[old.len() - 1].next_offset(), "{}: no offsets vanish", self.topic_partition);
+        if new.next_offset() != compacted.offsets().end {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a compacted segment ends before its originals"));
+        }
         new.rename(FileRole::Swap)?;
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
@@ -210,6 +212,11 @@ impl PartitionLog {
         after.splice(range, [Arc::clone(new)]);
         self.reader.segments.store(Arc::new(after));
         Ok(Some(removed))
+    }
+
+    /// Removes the files of a compacted segment that will not replace its originals. Blocks.
+    pub fn discard_compacted(&self, compacted: &CompactedSegment) {
+        remove_cleaned(&self.folder, compacted.offsets().start);
     }
 
     /// Records that all segments of a compaction were replaced.
@@ -278,6 +285,12 @@ pub struct CompactedSegment {
 }
 
 impl CompactedSegment {
+    /// Returns the offsets of the segments that it replaces.
+    #[must_use]
+    pub fn offsets(&self) -> Range<Offset> {
+        self.replaced[0].base_offset()..self.replaced[self.replaced.len() - 1].next_offset()
+    }
+
     /// Returns the size of the new segment and the total size of the old ones, in bytes.
     #[must_use]
     pub fn sizes_bytes(&self) -> (u64, u64) {

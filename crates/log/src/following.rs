@@ -226,21 +226,15 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Like [`Self::restart_at`], and hands the segments with records from `kept_from` on to `keeper`. Copies nothing.
+    /// Hands the files of the segments with records from `kept_from` on to `keeper`. Copies nothing. The log has to be
+    /// restarted next. Blocks.
     ///
     /// # Errors
-    /// Those of [`Self::restart_at`].
-    pub fn restart_and_keep(
-        &mut self,
-        offset: Offset,
-        now_ms: i64,
-        kept_from: Offset,
-        keeper: &mut TruncationKeeper,
-    ) -> io::Result<()> {
+    /// The disk's error. The log must then be reopened.
+    pub fn keep_segments(&mut self, kept_from: Offset, keeper: &mut TruncationKeeper) -> io::Result<()> {
         let segments = self.reader.segments.load_full();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
-        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > kept_from))?;
-        self.restart_at(offset, now_ms)
+        keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > kept_from))
     }
 
     /// Deletes the files of all records, epochs and producers.

@@ -429,6 +429,15 @@ impl PartitionLog {
         self.count_producers();
     }
 
+    /// Forgets the last leader epochs if this replica has led in them without appending anything. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn forget_empty_epochs(&mut self) -> io::Result<()> {
+        let end = self.reader.log_end_offset();
+        self.reader.change_epochs(|epochs| epochs.truncate_to(end))
+    }
+
     /// Removes the batch that contains `offset` and everything after it, for a follower that has diverged from its
     /// leader. Adjusts the leader epochs and the producer state. Blocks.
     ///
@@ -443,11 +452,10 @@ impl PartitionLog {
     /// # Errors
     /// Those of [`Self::truncate_to`].
     pub fn truncate_and_keep(&mut self, offset: Offset, keeper: Option<&mut TruncationKeeper>) -> io::Result<()> {
-        let end = self.reader.log_end_offset();
-        if offset >= end {
-            // An epoch in which this replica led without appending anything has no records. As long as it is listed,
-            // each leader sees a divergence, and this replica would truncate forever.
-            return self.reader.change_epochs(|epochs| epochs.truncate_to(end));
+        if offset >= self.reader.log_end_offset() {
+            // As long as such an epoch is listed, each leader sees a divergence, and this replica would truncate
+            // forever.
+            return self.forget_empty_epochs();
         }
         self.truncations = self.truncations.wrapping_add(1);
         // Which transactions are open is only known at the end.

@@ -105,8 +105,8 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error. The log must then be reopened.
     pub fn replace_with(&mut self, copy: Self, old_folder: &Path, topic_id: TopicId, now_ms: i64) -> io::Result<()> {
-        let (start, end) = (copy.reader.log_start_offset(), copy.reader.log_end_offset());
-        assert!(end >= self.reader.log_end_offset(), "{}: the new log is not shorter", self.topic_partition);
+        let start = copy.reader.log_start_offset();
+        let end = copy.reader.log_end_offset();
         let Folder { disk, path, .. } = &*self.folder;
         if let Err(error) = disk.rename(&old_folder.join(RESYNC_FOLDER), path) {
             disk.rename(old_folder, path)?;

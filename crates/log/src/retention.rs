@@ -29,6 +29,33 @@ struct Limits {
     is_local: bool,
 }
 
+/// How the records of a segment compare with the limit of their age.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Age {
+    Retained,
+    Expired,
+}
+
+impl Limits {
+    fn age_of(self, segment: &Segment, now_ms: i64) -> io::Result<Age> {
+        if self.age_ms < 0 {
+            return Ok(Age::Retained);
+        }
+        let age_at =
+            |time_ms: i64| if now_ms.saturating_sub(time_ms) > self.age_ms { Age::Expired } else { Age::Retained };
+        let is_from_future = segment.max_timestamp().0 > now_ms;
+        if self.is_local && is_from_future {
+            return Ok(age_at(segment.modified_ms()?));
+        }
+        if age_at(segment.newest_ms()?) == Age::Retained {
+            return Ok(Age::Retained);
+        }
+        // That time may come from an index, which no checksum protects.
+        segment.confirm_max_timestamp()?;
+        Ok(age_at(segment.newest_ms()?))
+    }
+}
+
 impl PartitionLog {
     /// Removes the oldest segments according to the topic's retention settings and the log start offset, but never
     /// records at or above the high watermark. If this includes the active segment, the log is rolled first. The files
@@ -175,13 +202,6 @@ impl PartitionLog {
             if let Some((keeper, _)) = keeper.take_if(|(_, from)| segment.next_offset() > *from) {
                 keeper.keep(&self.folder, None, gone[at..].iter())?;
             }
-            tracing::info!(
-                topic_partition = %self.topic_partition,
-                segment = segment.base_offset().0,
-                size_bytes = segment.size_bytes(),
-                stays_in_bucket = self.reader.has_remote_records().then_some(true),
-                "deleting a segment due to the topic's retention settings"
-            );
             removed.0.extend(self.folder.set_segment_aside(segment.base_offset())?);
         }
         Ok(removed)
@@ -197,33 +217,20 @@ impl PartitionLog {
     ) -> io::Result<usize> {
         let log_start_offset = self.reader.log_start_offset();
         let size_max = u64::try_from(limits.size_bytes).ok();
-        let age_max = Some(limits.age_ms).filter(|age| *age >= 0);
-        let mut total: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
+        let mut total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
         for (at, segment) in segments.iter().enumerate() {
-            let size = segment.size_bytes();
+            let size_bytes = segment.size_bytes();
             let is_active = at + 1 == segments.len();
-            if segment.next_offset() > high_watermark || (is_active && size == 0) {
+            let is_committed = segment.next_offset() <= high_watermark;
+            if !is_committed || (is_active && size_bytes == 0) {
                 return Ok(at);
             }
-            let goes = (!is_active && segment.next_offset() <= log_start_offset)
-                || size_max.is_some_and(|max| total.saturating_sub(size) >= max)
-                || match age_max {
-                    Some(max) if limits.is_local && segment.max_timestamp().0 > now_ms => {
-                        now_ms.saturating_sub(segment.modified_ms()?) > max
-                    }
-                    Some(max) => {
-                        let is_old = |newest: i64| now_ms.saturating_sub(newest) > max;
-                        is_old(segment.newest_ms()?) && {
-                            segment.confirm_max_timestamp()?;
-                            is_old(segment.newest_ms()?)
-                        }
-                    }
-                    None => false,
-                };
-            if !goes {
+            total_bytes -= size_bytes;
+            let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
+            let is_beyond_size = size_max.is_some_and(|max| total_bytes >= max);
+            if !is_before_start && !is_beyond_size && limits.age_of(segment, now_ms)? == Age::Retained {
                 return Ok(at);
             }
-            total -= size;
         }
         Ok(segments.len())
     }
@@ -236,11 +243,15 @@ impl PartitionLog {
     /// Returns the disk's error.
     pub fn raise_log_start_offset(&mut self, offset: Offset) -> io::Result<()> {
         let start = offset.min(self.reader.log_end_offset());
-        let before = self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel);
+        let before = Offset(self.reader.log_start_offset.fetch_max(start.0, Ordering::AcqRel));
         // A crash may lower the start again, and a tiered log then needs the epochs to recognize its remote records.
-        let trims = before < start.0 && !self.reader.was_tiered();
-        let trimmed = if trims { self.reader.change_epochs(|epochs| epochs.trim_to(start)) } else { Ok(()) };
-        // Deletions must work on a full disk. The next flush writes the epochs or fails.
-        trimmed.or_else(|error| if Fault::of(&error) == Fault::Shortage { Ok(()) } else { Err(error) })
+        if start <= before || self.reader.was_tiered() {
+            return Ok(());
+        }
+        match self.reader.change_epochs(|epochs| epochs.trim_to(start)) {
+            // Deletions must work on a full disk. The next flush writes the epochs or fails.
+            Err(error) if Fault::of(&error) == Fault::Shortage => Ok(()),
+            trimmed => trimmed,
+        }
     }
 }

@@ -87,7 +87,7 @@ pub struct KeptTruncation {
 }
 
 impl LogDirectory {
-    /// Prepares to keep the records of a truncation. At most `room_bytes` are copied. Changes nothing yet.
+    /// Prepares to keep the records of a truncation. Changes nothing yet.
     #[must_use]
     pub fn truncation_keeper(
         &self,
@@ -95,30 +95,10 @@ impl LogDirectory {
         cause: TruncationCause,
         now_ms: i64,
         random: u64,
-        room_bytes: u64,
     ) -> TruncationKeeper {
         let path = self.suffixed_path(of, &cause.unique_name(now_ms, random), STRAY);
         let kept = KeptTruncation { path, kept_bytes: 0, discarded_bytes: 0 };
-        TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes, kept }
-    }
-
-    /// Renames the folder of a log whose new copy is about to take its place. Nothing deletes it before
-    /// [`Self::keep_replaced`], so a crash in between loses neither of the two. Blocks.
-    ///
-    /// # Errors
-    /// Returns the disk's error.
-    pub fn set_aside_for_replacement(&self, of: &TopicPartition, now_ms: i64, random: u64) -> io::Result<PathBuf> {
-        self.set_aside(of, &TruncationCause::Replacement.unique_name(now_ms, random), STRAY)
-    }
-
-    /// Makes the `folder` of a replaced log one of truncated records. Returns their size in bytes. Blocks.
-    ///
-    /// # Errors
-    /// Returns the disk's error. The folder may then stay a stray partition.
-    pub fn keep_replaced(&self, folder: &Path) -> io::Result<u64> {
-        self.disk.remove_file(&folder.join(partition_metadata::FILE_NAME))?;
-        self.disk.sync_directory(folder)?;
-        segment_bytes_in(&*self.disk, folder)
+        TruncationKeeper { disk: Arc::clone(&self.disk), room_bytes: 0, kept }
     }
 
     /// Lists the folders with truncated records by their cause, and then beginning with the oldest. Blocks.
@@ -152,6 +132,33 @@ impl TruncationKeeper {
         &self.kept
     }
 
+    /// Lets it copy up to `room_bytes` from a segment that stays in the log. Without this, it copies nothing.
+    pub fn allow_copy(&mut self, room_bytes: u64) {
+        self.room_bytes = room_bytes;
+    }
+
+    /// Takes the whole `folder` of a log whose new copy is about to replace it, and returns its new path. Nothing
+    /// deletes it before [`Self::keep_taken_folder`], so a crash in between loses neither of the two. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn take_folder(&self, folder: &Path) -> io::Result<PathBuf> {
+        self.disk.rename(folder, &self.kept.path)?;
+        Ok(self.kept.path.clone())
+    }
+
+    /// Makes the folder that it has taken one of truncated records. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error. The folder may then stay a stray partition.
+    pub fn keep_taken_folder(&mut self) -> io::Result<()> {
+        let folder = &self.kept.path;
+        self.disk.remove_file(&folder.join(partition_metadata::FILE_NAME))?;
+        self.disk.sync_directory(folder)?;
+        self.kept.kept_bytes = segment_bytes_in(&*self.disk, folder)?;
+        Ok(())
+    }
+
     /// Durably keeps the batches of the segment in `tail` from its offset on, and takes the files of the `whole`
     /// segments out of `folder`, in their order. What the disk has no room for stays where it is.
     pub(crate) fn keep<'a>(
@@ -167,18 +174,22 @@ impl TruncationKeeper {
         let tail_bytes = first.map_or(0, |(active, batch)| active.size_bytes() - batch.position);
         let total_bytes = tail_bytes + whole.clone().map(|segment| segment.size_bytes()).sum::<u64>();
         self.kept.discarded_bytes = total_bytes;
-        let (disk, path) = (Arc::clone(&self.disk), self.kept.path.clone());
-        if total_bytes == 0 || !has_room(disk.create_directories(&path))? {
+        let disk = Arc::clone(&self.disk);
+        let path = self.kept.path.clone();
+        if total_bytes == 0 {
+            return Ok(());
+        }
+        if room_for(disk.create_directories(&path))? == Room::Lacking {
             return Ok(());
         }
         path.parent().map_or(Ok(()), |directory| disk.sync_directory(directory))?;
         let target = |base_offset: Offset| path.join(format!("{:020}.log", base_offset.0));
         if let Some((active, batch)) = first.filter(|_| tail_bytes <= self.room_bytes) {
             let copy = target(batch.base_offset);
-            if has_room(copy_region(&*disk, &active.file()?, batch.position..active.size_bytes(), &copy))? {
-                self.count(tail_bytes);
-            } else {
-                folder.remove_if_there(&copy)?;
+            let copied = copy_region(&*disk, &active.file()?, batch.position..active.size_bytes(), &copy);
+            match room_for(copied)? {
+                Room::Enough => self.count(tail_bytes),
+                Room::Lacking => folder.remove_if_there(&copy)?,
             }
         }
         for segment in whole.filter(|segment| segment.size_bytes() > 0) {
@@ -187,7 +198,8 @@ impl TruncationKeeper {
             // A preallocated file ends with zeros.
             opened.set_size(segment.size_bytes())?;
             opened.sync()?;
-            if has_room(disk.rename(&file, &target(segment.base_offset())))? {
+            let moved = disk.rename(&file, &target(segment.base_offset()));
+            if room_for(moved)? == Room::Enough {
                 self.count(segment.size_bytes());
             }
         }
@@ -200,10 +212,18 @@ impl TruncationKeeper {
     }
 }
 
+/// Whether the disk had the room for an operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room {
+    Enough,
+    Lacking,
+}
+
 /// Tells a lack of room, after which the truncation goes on, from other errors.
-fn has_room(result: io::Result<()>) -> io::Result<bool> {
+fn room_for(result: io::Result<()>) -> io::Result<Room> {
     match result {
-        Err(error) if Fault::of(&error) == Fault::Shortage => Ok(false),
-        other => other.map(|()| true),
+        Ok(()) => Ok(Room::Enough),
+        Err(error) if Fault::of(&error) == Fault::Shortage => Ok(Room::Lacking),
+        Err(error) => Err(error),
     }
 }

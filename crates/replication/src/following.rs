@@ -12,11 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_log::{FollowError, PartitionLog, batch_headers, has_gap, shows_compaction};
 use dohle_model::{BrokerId, LeaderEpoch, Offset};
-use dohle_seams::Fault;
 use tokio::time::Instant;
 
 use crate::following::resync::{DeleteRetention, FetchRound, GapLease, Resync};
+use crate::partition::locked_log::LockedLog;
 use crate::partition::{Partition, Role};
+use crate::removal::{Removal, RemovalError};
 use crate::traffic::TopicCount;
 
 /// The leader that a partition follows.
@@ -111,20 +112,28 @@ impl From<io::Error> for FollowingError {
     }
 }
 
-/// The error of a change that may have stopped halfway. The partition must not continue before its log is reopened,
-/// even if the disk was only full.
-pub(crate) fn halfway(error: io::Error) -> io::Error {
-    if Fault::of(&error) == Fault::Shortage { io::Error::new(io::ErrorKind::InvalidData, error) } else { error }
+impl From<RemovalError> for FollowingError {
+    fn from(error: RemovalError) -> Self {
+        match error {
+            // A partition that has failed a check follows nobody any more.
+            RemovalError::Outdated | RemovalError::Forbidden(_) => Self::Overtaken,
+            RemovalError::Storage(error) => error.into(),
+        }
+    }
 }
-
-/// Ample room for the files of an empty log.
-const RESTART_BYTES: u64 = 64 * 1024;
 
 /// The bounds of the leader's log, sent along with the records.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderBounds {
     pub(crate) high_watermark: Offset,
     pub(crate) log_start_offset: Offset,
+}
+
+impl LeaderBounds {
+    /// Whether the start removes only committed records. A follower adopts no other.
+    pub(crate) fn are_ordered(self) -> bool {
+        self.log_start_offset <= self.high_watermark
+    }
 }
 
 /// The answer of a leader for one partition, without an error.
@@ -175,7 +184,7 @@ impl Partition {
     pub(crate) fn as_follower<T>(
         &self,
         leader_epoch: LeaderEpoch,
-        act: impl FnOnce(&mut PartitionLog) -> Result<T, FollowingError>,
+        act: impl FnOnce(&mut LockedLog<'_>) -> Result<T, FollowingError>,
     ) -> Result<T, FollowingError> {
         let mut log = self.lock_log();
         // The log's lock keeps this replica from leading or following another leader until `act` has finished.
@@ -196,7 +205,7 @@ impl Partition {
     pub(crate) fn append_as_follower(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
         let FetchedRecords { leader_epoch, ref records, bounds, .. } = *fetched;
         let now_ms = self.environment.clock.now_ms();
-        let has_moved = self.as_follower(leader_epoch, |log| {
+        self.as_follower(leader_epoch, |log| {
             // A response without records usually writes nothing, and must not pass for progress of the disk.
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
@@ -209,16 +218,16 @@ impl Partition {
                 self.lags.store(true, Ordering::Relaxed);
                 let offsets = bounds.log_start_offset..start.plus(1);
                 self.begin_resync(log, offsets, "the leader has compacted records that this log lacks");
-                return Ok(false);
+                return Ok(());
             }
             if bounds.high_watermark > start && self.has_uncommitted_compacted_end() {
                 // A leader that has copied a compacted log takes an epoch to begin at its first remaining batch. So it
                 // does not notice a log that has diverged within the gap before that batch.
                 match batch_headers(records).next().map(|first| LeaderEpoch(first.partition_leader_epoch)) {
-                    None => return Ok(false),
+                    None => return Ok(()),
                     epoch if epoch > self.reader().latest_epoch() => {
                         self.set_compares_last_batch(true);
-                        return Ok(false);
+                        return Ok(());
                     }
                     Some(_) => {}
                 }
@@ -235,32 +244,31 @@ impl Partition {
             }
             if appended.is_err() {
                 // An empty log may have moved back to its first batch, which then did not fit on the disk.
-                self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
+                log.fit_high_watermark();
             }
             appended?;
-            log.raise_log_start_offset(bounds.log_start_offset)?;
-            Ok(self.follow_high_watermark(bounds.high_watermark))
-        })?;
-        if has_moved {
-            self.directory().high_watermark_moved();
-            // Consumers may read from followers (KIP-392).
-            self.wake_watchers();
+            self.follow_start(log, bounds.log_start_offset)?;
+            self.follow_high_watermark(log, bounds.high_watermark);
+            Ok(())
+        })
+    }
+
+    /// Adopts the log start offset of the leader, up to the end of this log.
+    pub(crate) fn follow_start(&self, log: &mut LockedLog<'_>, start: Offset) -> Result<(), FollowingError> {
+        if start > self.reader().log_start_offset() {
+            log.remove(Removal::LeaderStart { start })?;
         }
         Ok(())
     }
 
     /// Like [`Self::append_as_follower`], and gives up what lies before the start of a new leader's log. Blocks.
     pub(crate) fn append_or_adopt_start(&self, fetched: &FetchedRecords) -> Result<(), FollowingError> {
-        let (leader_epoch, start) = (fetched.leader_epoch, fetched.bounds.log_start_offset);
+        let leader_epoch = fetched.leader_epoch;
+        let start = fetched.bounds.log_start_offset;
         match self.environment.workers.measure(|| self.append_as_follower(fetched)) {
             Err(FollowingError::UncomparableEnd) => self.restart_as_follower(leader_epoch, start),
             Err(FollowingError::UnexplainedStart) => {
-                self.as_follower(leader_epoch, |log| {
-                    self.adopt_unexplained_start(log, start).map_err(halfway)?;
-                    // Only committed records are deleted.
-                    self.high_watermark.fetch_max(self.reader().log_start_offset().0, Ordering::SeqCst);
-                    Ok(())
-                })?;
+                self.as_follower(leader_epoch, |log| Ok(log.remove(Removal::NewLeaderStart { start })?))?;
                 self.append_as_follower(fetched)
             }
             done => done,
@@ -289,7 +297,8 @@ impl Partition {
     /// Such records would shape the producer state: a transaction could stay open for good, or a retried batch could
     /// pass for a duplicate.
     fn has_uncomparable_end(&self, follower: &FollowerState, leader_start: Offset) -> bool {
-        let (reader, end) = (self.reader(), self.reader().log_end_offset());
+        let reader = self.reader();
+        let end = reader.log_end_offset();
         !follower.is_start_checked
             && end <= leader_start
             && self.high_watermark() < end
@@ -318,7 +327,8 @@ impl Partition {
 
     /// Whether the records have no gap, or one that cannot hide anything that this log needs. Updates the [`GapLease`].
     fn may_append(&self, fetched: &FetchedRecords, has_gap: bool) -> bool {
-        let (reader, end) = (self.reader(), self.reader().log_end_offset());
+        let reader = self.reader();
+        let end = reader.log_end_offset();
         if !has_gap && fetched.bounds.high_watermark <= end {
             // This is the path of every follower that is in sync.
             return true;
@@ -400,8 +410,7 @@ impl Partition {
             let has_same_epoch =
                 self.reader().leader_epoch_at(last_offset) == Some(LeaderEpoch(leaders.partition_leader_epoch));
             if has_same_offset && has_same_epoch {
-                self.follow_high_watermark(fetched.bounds.high_watermark);
-                self.directory().high_watermark_moved();
+                self.follow_high_watermark(log, fetched.bounds.high_watermark);
             } else {
                 let offsets = fetched.bounds.log_start_offset..end.plus(1);
                 self.begin_resync(log, offsets, "the leader has compacted the last batch of this log, or never had it");
@@ -417,8 +426,9 @@ impl Partition {
         (epoch, end): (LeaderEpoch, Offset),
         leader_start: Offset,
     ) -> Result<(), FollowingError> {
-        let (reader, before) = (Arc::clone(self.reader()), self.reader().log_end_offset());
-        self.truncate_as_follower(leader_epoch, move || match reader.end_offset_for_epoch(epoch) {
+        let reader = self.reader();
+        let before = reader.log_end_offset();
+        self.truncate_as_follower(leader_epoch, || match reader.end_offset_for_epoch(epoch) {
             Some((own_epoch, own_end)) if own_epoch == epoch => end.min(own_end),
             // This log has no records of that epoch. Everything after the preceding epoch may differ.
             Some((_, own_end)) => own_end,
@@ -442,78 +452,40 @@ impl Partition {
         end: impl FnOnce() -> Offset,
     ) -> Result<(), FollowingError> {
         self.as_follower(leader_epoch, |log| {
-            let (before, end) = (self.reader().log_end_offset(), end());
-            if end < before {
-                tracing::info!(
-                    topic_partition = %self.topic_partition(),
-                    %leader_epoch,
-                    from = before.0,
-                    to = end.0,
-                    "truncating records that the leader does not have"
-                );
+            let end = end();
+            let was_compacted = end < self.reader().cleaned_end();
+            self.set_compares_last_batch(false);
+            log.remove(Removal::Divergence { end })?;
+            let start = self.reader().log_start_offset();
+            if was_compacted && start < self.reader().log_end_offset() {
+                self.begin_resync(log, start..start, "truncated records had replaced earlier ones");
             }
-            self.truncate(log, end)
+            Ok(())
         })
-    }
-
-    fn truncate(&self, log: &mut PartitionLog, end: Offset) -> Result<(), FollowingError> {
-        let was_compacted = end < self.reader().cleaned_end();
-        self.set_compares_last_batch(false);
-        self.truncate_log(log, end).map_err(halfway)?;
-        if end < self.reader().local_log_start_offset() {
-            // The leader's log ends before the first segment of this one, as after the election of an empty replica.
-            // A tiered log must not move its start past the remote records.
-            log.restart_at(end.min(self.reader().log_start_offset()), self.environment.clock.now_ms())
-                .map_err(halfway)?;
-        }
-        // Under the log's lock, so that no other change of the log finds a high watermark beyond its end.
-        self.high_watermark.fetch_min(self.reader().log_end_offset().0, Ordering::SeqCst);
-        self.flushes.on_truncated(self.reader().log_end_offset());
-        let start = self.reader().log_start_offset();
-        if was_compacted && start < self.reader().log_end_offset() {
-            self.begin_resync(log, start..start, "truncated records had replaced earlier ones");
-        }
-        Ok(())
     }
 
     /// Sets the log aside, and continues with an empty one at `start`, the start of the leader's log, which is at or
     /// beyond the end of this one. Blocks.
     pub(crate) fn restart_as_follower(&self, leader_epoch: LeaderEpoch, start: Offset) -> Result<(), FollowingError> {
         self.as_follower(leader_epoch, |log| {
-            self.check_room_for_restart(0)?;
             let before = self.reader().log_end_offset();
+            log.remove(Removal::BehindLeader { start })?;
+            self.cancel_resync(leader_epoch);
+            self.set_compares_last_batch(false);
             tracing::info!(
                 topic_partition = %self.topic_partition(),
                 from = before.0,
                 to = start.0,
                 "the leader has deleted records that this log may lack; restarting at the start of the leader's log"
             );
-            self.cancel_resync(leader_epoch);
-            self.set_compares_last_batch(false);
-            self.restart_log(log, start).map_err(halfway)?;
-            self.high_watermark.store(start.0, Ordering::SeqCst);
-            self.flushes.on_truncated(Offset(0));
             Ok(())
         })
     }
 
-    /// A restart that runs out of space halfway takes the partition offline, so it waits for room like an append.
-    pub(crate) fn check_room_for_restart(&self, snapshot_bytes: usize) -> io::Result<()> {
-        let usable_bytes = self.environment.disk.space(self.directory().path())?.usable_bytes;
-        if usable_bytes < RESTART_BYTES + snapshot_bytes as u64 {
-            Err(io::ErrorKind::StorageFull.into())
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Advances the high watermark to the leader's, but not beyond the end of this log. Returns whether it has moved.
-    /// To be called under the log's lock: once this broker leads, the former leader's high watermark says nothing
-    /// about this log.
-    fn follow_high_watermark(&self, leaders: Offset) -> bool {
-        let end = self.reader().log_end_offset();
-        self.lags.store(leaders > end, Ordering::Relaxed);
-        let next = leaders.min(end);
-        self.high_watermark.fetch_max(next.0, Ordering::SeqCst) < next.0
+    /// Advances the high watermark to the leader's, but not beyond the end of this log. It needs the log's lock: once
+    /// this broker leads, the former leader's high watermark says nothing about this log.
+    fn follow_high_watermark(&self, log: &mut LockedLog<'_>, leaders: Offset) {
+        self.lags.store(leaders > self.reader().log_end_offset(), Ordering::Relaxed);
+        log.follow_high_watermark(leaders);
     }
 }

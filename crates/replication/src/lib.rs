@@ -40,6 +40,7 @@ pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
 pub use removal::compaction::{CompactionFigures, CompactionSettings};
 pub use removal::truncated_records::TruncatedRetention;
+pub use removal::{ForbiddenRemoval, Removal, RemovalError};
 pub use replica_manager::{
     IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError, UnopenedDirectory,
 };

@@ -2,7 +2,6 @@
 //! task of its own for every log directory, so that a disk that hangs holds up no other one. Other tasks compact logs,
 //! watch the free space, and close the partitions of failed directories.
 
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -216,8 +215,7 @@ impl ReplicaManager {
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let delete = move || {
             for partition in manager.partitions_in(&at) {
-                let removed = partition.delete_old_segments();
-                manager.remove_files_later(&at, removed.0, partition.config().file_delete_delay_ms);
+                partition.apply_retention();
             }
             if at.truncated_bytes() > 0 && at.failure().is_none() {
                 at.delete_truncated(manager.environment(), truncated, 0);
@@ -258,28 +256,5 @@ impl ReplicaManager {
             directory.pools().upkeep.run(expire).await;
         }
         budget.warn(now_ms);
-    }
-
-    /// Deletes unreferenced files of a log directory after `delay_ms`. If the node stops first, the next start deletes
-    /// them.
-    pub(crate) fn remove_files_later(&self, directory: &Arc<HostedDirectory>, paths: Vec<PathBuf>, delay_ms: i64) {
-        if paths.is_empty() {
-            return;
-        }
-        // Without the directory itself, whose lock must not outlive the manager.
-        let (disk, pool) = (Arc::clone(&self.environment().disk), Arc::clone(&directory.pools().deletions));
-        self.environment().control_runtime.spawn(async move {
-            tokio::time::sleep(Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0))).await;
-            pool.spawn(Box::new(move || {
-                for path in paths {
-                    match disk.remove_file(&path) {
-                        // The partition has since been deleted, with all its files.
-                        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                        Err(error) => tracing::warn!(path = %path.display(), %error, "cannot delete a file"),
-                        Ok(()) => {}
-                    }
-                }
-            }));
-        });
     }
 }

@@ -5,31 +5,35 @@
 //! to may be replaced as soon as this broker follows another one. [`Partition::change_role`] is the only place where
 //! the role changes.
 //!
-//! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), and when they
-//! are committed (`committing`).
+//! Other modules describe how appends reach the log (`appending`), when they are on disk (`flushing`), when they are
+//! committed (`committing`), who owns the offsets (`offsets`), and how records leave the log again (`removal`).
 
 pub(crate) mod fetch_waiters;
 pub(crate) mod flushing;
+pub(crate) mod locked_log;
 pub(crate) mod log_ends;
 pub(crate) mod mirroring;
 pub(crate) mod next_record;
+pub(crate) mod offsets;
 pub(crate) mod tiering;
 
+use std::fmt::Display;
 use std::io;
-use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dohle_config::TopicConfig;
-use dohle_log::{LogReader, LogSlice, PartitionLog, ProducerState, ReadError, RemovedFiles, Waiting};
+use dohle_log::{LogReader, LogSlice, PartitionLog, ProducerState, ReadError, Waiting};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::{Environment, Fault};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 
+use self::locked_log::LockedLog;
+use self::offsets::PartitionOffsets;
 use crate::directories::current_directory::{self, ChosenDirectory, Directories};
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::following::fetch_session::PartitionKey;
@@ -151,7 +155,7 @@ pub struct Partition {
     /// The position of the current one. Changes under the log's lock.
     directory_at: AtomicU16,
     config: ArcSwap<TopicConfig>,
-    reader: Arc<LogReader>,
+    pub(crate) offsets: PartitionOffsets,
     traffic: Arc<TopicTraffic>,
     /// Use [`Self::lock_log`] to wait for this lock.
     pub(crate) log: Mutex<PartitionLog>,
@@ -165,7 +169,6 @@ pub struct Partition {
     /// Held while files are synced or a resync writes them, only by threads that may block.
     pub(crate) flushing: Mutex<()>,
     pub(crate) role: RwLock<Role>,
-    pub(crate) high_watermark: AtomicI64,
     /// Whether the leader has committed records that this follower lacks, according to its last response.
     pub(crate) lags: AtomicBool,
     fetch_waiters: FetchWaiters,
@@ -175,45 +178,6 @@ pub struct Partition {
 // A broker may host very many partitions. With the counters of its `Arc`, this fits the allocators' 512-byte size
 // class.
 const _: () = assert!(size_of::<Partition>() <= 496);
-
-/// The log, locked by a caller other than an appender. Appenders that find the lock taken leave their batches in the
-/// queue; dropping this guard writes them.
-pub(crate) struct LockedLog<'a> {
-    partition: &'a Partition,
-    log: Option<MutexGuard<'a, PartitionLog>>,
-    /// When the lock was taken. Whatever moves the start is news for the partition's fetch sessions.
-    log_start_offset: Offset,
-}
-
-impl<'a> LockedLog<'a> {
-    fn new(partition: &'a Partition, log: MutexGuard<'a, PartitionLog>) -> Self {
-        Self { partition, log: Some(log), log_start_offset: partition.reader.log_start_offset() }
-    }
-}
-
-impl Deref for LockedLog<'_> {
-    type Target = PartitionLog;
-
-    fn deref(&self) -> &PartitionLog {
-        self.log.as_ref().expect("held until it is dropped")
-    }
-}
-
-impl DerefMut for LockedLog<'_> {
-    fn deref_mut(&mut self) -> &mut PartitionLog {
-        self.log.as_mut().expect("held until it is dropped")
-    }
-}
-
-impl Drop for LockedLog<'_> {
-    fn drop(&mut self) {
-        if self.partition.reader.log_start_offset() != self.log_start_offset {
-            self.partition.mark();
-        }
-        self.log = None;
-        self.partition.drain_appends_of_others();
-    }
-}
 
 impl std::fmt::Debug for Partition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -236,9 +200,8 @@ impl Partition {
         traffic: Arc<TopicTraffic>,
         environment: Arc<Environment>,
     ) -> Arc<Self> {
-        let reader = log.reader();
+        let offsets = PartitionOffsets::new(log.reader(), high_watermark);
         let ChosenDirectory { all: directories, at } = directory.into();
-        let bounded = high_watermark.min(reader.log_end_offset()).max(reader.local_log_start_offset());
         Arc::new_cyclic(|weak| Self {
             this: weak.clone(),
             topic_partition,
@@ -246,7 +209,7 @@ impl Partition {
             directories,
             directory_at: AtomicU16::new(at),
             config: ArcSwap::new(config),
-            reader,
+            offsets,
             traffic,
             log: Mutex::new(log),
             appends: AppendQueue::default(),
@@ -257,7 +220,6 @@ impl Partition {
             flushes: Flushes::default(),
             flushing: Mutex::default(),
             role: RwLock::new(Role::Idle),
-            high_watermark: AtomicI64::new(bounded.0),
             lags: AtomicBool::new(true),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
@@ -326,7 +288,7 @@ impl Partition {
     /// The readable part of the log, available whether or not this broker leads.
     #[must_use]
     pub fn reader(&self) -> &Arc<LogReader> {
-        &self.reader
+        self.offsets.reader()
     }
 
     /// The counts of the partition's topic.
@@ -431,14 +393,14 @@ impl Partition {
     }
 
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
-    pub(crate) fn begin_epoch(&self, log: &mut PartitionLog, state: &mut LeaderState) {
+    pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
         self.begin_mirror_epoch(log, state);
-        let end = self.reader.log_end_offset();
+        let end = self.reader().log_end_offset();
         state.begin_at(end);
         if state.source != RecordSource::Mirror {
             log.assign_leader_epoch(state.leader_epoch(), end);
         }
-        self.reader.confirm();
+        self.reader().confirm();
     }
 
     /// Starts following another broker. If this broker was the leader, notifies everything that waits on the partition.
@@ -455,7 +417,7 @@ impl Partition {
                 return;
             }
             if following.leader_epoch.0 == 0 && following.was_in_sync {
-                self.reader.confirm();
+                self.reader().confirm();
             }
             self.lags.store(true, Ordering::Relaxed);
             self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
@@ -523,7 +485,8 @@ impl Partition {
         self.closed.load().is_some()
     }
 
-    /// Whether the partition is offline although its log directory works: its own files are missing or damaged.
+    /// Whether the partition is offline although its log directory works: its own files are missing or damaged, or
+    /// a check has failed.
     pub(crate) fn has_lost_files(&self) -> bool {
         matches!(self.closed.load().as_deref(), Some(CloseReason::Offline(_))) && self.directory().failure().is_none()
     }
@@ -541,7 +504,7 @@ impl Partition {
             Fault::File if self.is_closed() => {}
             Fault::File => tracing::error!(
                 topic_partition = %self.topic_partition,
-                file = %self.reader.active_file().display(),
+                file = %self.reader().active_file().display(),
                 %error,
                 "the files of a log are missing or damaged; the partition is offline until the node is restarted"
             ),
@@ -551,14 +514,26 @@ impl Partition {
         self.directory().notify();
     }
 
+    /// Takes the partition offline because a check of its offsets or of a removal has failed. Its files stay as they
+    /// are, and the node goes on. The role must not be locked.
+    pub(crate) fn fail_check(&self, violation: &dyn Display) {
+        tracing::error!(
+            topic_partition = %self.topic_partition,
+            %violation,
+            "a check has failed; the partition keeps its files, and is offline until the node is restarted"
+        );
+        self.close(CloseReason::Offline(violation.to_string().into()));
+        self.directory().notify();
+    }
+
     /// The largest leader epoch up to `epoch`, and the offset at which it ends (KIP-101). `None` if that is unknown.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        self.reader.end_offset_for_epoch(epoch).or_else(|| {
+        self.reader().end_offset_for_epoch(epoch).or_else(|| {
             // The own epoch of a mirror counts as beginning at the end of the log, which may have grown just now.
             self.mirror_epoch().filter(|own| epoch <= *own)?;
-            let (end, latest) = (self.reader.log_end_offset(), self.reader.latest_epoch());
-            self.reader.end_offset_for_epoch(epoch).or(Some((latest.unwrap_or(epoch), end)))
+            let (end, latest) = (self.reader().log_end_offset(), self.reader().latest_epoch());
+            self.reader().end_offset_for_epoch(epoch).or(Some((latest.unwrap_or(epoch), end)))
         })
     }
 
@@ -605,23 +580,6 @@ impl Partition {
         }
         self.with_open_log(|log| log.update_config(config));
         self.advance_high_watermark();
-    }
-
-    /// Deletes the segments that the topic's retention no longer keeps. Blocks.
-    pub(crate) fn delete_old_segments(&self) -> RemovedFiles {
-        let high_watermark = self.high_watermark();
-        let delete = |log: &mut PartitionLog| {
-            let _operation = self.directory().operation();
-            self.apply_retention(log, high_watermark)
-        };
-        match self.with_open_log(delete) {
-            Some(Ok(removed)) => removed,
-            Some(Err(error)) => {
-                self.fail(&error);
-                RemovedFiles::default()
-            }
-            None => RemovedFiles::default(),
-        }
     }
 
     /// Closes the log cleanly and stops serving requests. Blocks.
@@ -699,7 +657,7 @@ impl Partition {
     ) -> Result<LogSlice, PartitionError> {
         self.check_leadership(current_leader_epoch)?;
         let end = self.high_watermark();
-        let read = self.reader.read(offset, max_bytes, end, at_least_one_batch, Waiting::ForDisk);
+        let read = self.reader().read(offset, max_bytes, end, at_least_one_batch, Waiting::ForDisk);
         read.map_err(|error| self.read_error(error))
     }
 

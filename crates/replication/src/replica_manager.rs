@@ -535,23 +535,4 @@ impl ReplicaManager {
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         topics.into_iter().flat_map(|topic| topic.partitions().cloned()).collect()
     }
-
-    pub(crate) fn remove_folders_later(&self, directory: &Arc<HostedDirectory>, paths: Vec<PathBuf>, delay_ms: i64) {
-        // Without the directory itself, whose lock must not outlive the manager.
-        let (disk, pool) = (Arc::clone(&self.environment.disk), Arc::clone(&directory.pools().deletions));
-        self.environment.control_runtime.spawn(async move {
-            tokio::time::sleep(Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0))).await;
-            pool.spawn(Box::new(move || {
-                for path in paths {
-                    match disk.remove_directory_all(&path) {
-                        Ok(()) => tracing::info!(path = %path.display(), "deleted a partition's files"),
-                        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                        Err(error) => {
-                            tracing::warn!(path = %path.display(), %error, "cannot delete a partition's files")
-                        }
-                    }
-                }
-            }));
-        });
-    }
 }

@@ -18,6 +18,7 @@ pub use self::metadata::{decode_metadata, encode_metadata};
 pub use self::survey::PartitionSurvey;
 use crate::encoding::{Decoder, Encoder, seal, unseal};
 use crate::error::TieringError;
+use crate::removal::BucketRemoval;
 use crate::store::Store;
 
 /// An unchanged backup is written again after this time, in case its object was lost.
@@ -207,7 +208,7 @@ async fn prune_kept(store: &Store, stem: &str, now_ms: i64) -> Result<(), Tierin
     let mut old: BTreeSet<i64> = times.filter(|time_ms| *time_ms < now_ms - KEPT_FOR_MS).collect();
     old.pop_last();
     for time_ms in old {
-        store.writable().await?.delete(&[format!("{stem}{time_ms}")]).await?;
+        store.remove(BucketRemoval::old_backup(format!("{stem}{time_ms}"))).await?;
     }
     Ok(())
 }

@@ -40,6 +40,9 @@ pub enum TieringError {
     /// This cluster must not write.
     #[error("this cluster is the rehearsal of a restore, and only reads the bucket")]
     ReadOnly,
+    /// The gate has refused a removal that its reason does not permit.
+    #[error("a check has failed, and the bucket keeps its records: {0}")]
+    Forbidden(String),
     /// The local log cannot be used.
     #[error("{0}")]
     Local(String),

@@ -6,7 +6,6 @@
 
 pub mod backup;
 mod cache;
-mod deleted_topics;
 mod downloads;
 pub mod encoding;
 mod error;
@@ -14,6 +13,7 @@ mod manager;
 mod manifest;
 mod memory;
 mod reader;
+mod removal;
 mod segment_index;
 mod services;
 mod status;
@@ -23,6 +23,7 @@ mod task;
 pub use error::TieringError;
 pub use manager::{RemoteLogManager, RemoteLogManagerOptions};
 pub use manifest::{Manifest, RemoteSegment, SegmentId};
+pub use removal::BucketRemoval;
 pub use segment_index::{ChunkEntry, SegmentIndex};
 pub use status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts, RemoteSummary};
 pub use store::{OWNER_CHECK_INTERVAL, RemotePartition, Store};

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use crate::error::TieringError;
 use crate::reader::RemoteReader;
+use crate::removal::BucketRemoval;
 use crate::services::{Services, TieredReplica};
 use crate::status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts};
 use crate::store::Store;
@@ -276,7 +277,7 @@ async fn look_at_bucket(services: &Services, node_id: BrokerId, has_probed: &mut
         dohle_bucket::check(bucket, &format!("{probes}/{:x}", services.environment.randomness.below(u64::MAX))).await?;
         services.is_checked.store(true, Ordering::Release);
     } else if *has_probed {
-        store.delete_objects_in(&probes).await?;
+        store.remove(BucketRemoval::probes(probes)).await?;
         *has_probed = false;
     }
     Ok(())

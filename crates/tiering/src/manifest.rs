@@ -23,7 +23,7 @@ type Epochs = Vec<(LeaderEpoch, Offset)>;
 const CLEARED_EPOCHS_MAX: usize = 256;
 
 /// The name of a remote segment's folder. No two attempts to upload share one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId {
     /// The first offset that its objects cover.
     pub base_offset: Offset,
@@ -146,7 +146,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    fn is_old(self, segment: &RemoteSegment) -> bool {
+    pub(crate) fn is_old(self, segment: &RemoteSegment) -> bool {
         self.oldest_ms.is_some_and(|oldest| segment.newest_ms < oldest)
     }
 
@@ -199,21 +199,9 @@ impl Manifest {
         self.segments.iter().chain(self.set_aside.iter().map(|(segment, _)| segment))
     }
 
-    /// Applies a change, and returns the segments that are no longer listed, with their sizes in bytes.
-    pub(crate) fn unlisted_by(&mut self, change: impl FnOnce(&mut Self)) -> Vec<(SegmentId, u32)> {
-        let sorted = |manifest: &Self| {
-            let mut listed: Vec<_> = manifest.listed().map(|segment| (segment.id, segment.stored_bytes)).collect();
-            listed.sort_unstable();
-            listed
-        };
-        let mut before = sorted(self);
-        change(self);
-        let mut after = sorted(self).into_iter().peekable();
-        before.retain(|segment| {
-            while after.next_if(|other| other < segment).is_some() {}
-            after.peek() != Some(segment)
-        });
-        before
+    /// Whether it does not list a segment, and nobody can list that any more. A later leader may be uploading one.
+    pub(crate) fn is_garbage(&self, segment: SegmentId) -> bool {
+        segment.leader_epoch <= self.leader_epoch && self.listed().all(|listed| listed.id != segment)
     }
 
     /// The last segment after which an empty log can continue.
@@ -365,9 +353,8 @@ impl Manifest {
         self.epochs = epochs_in(&self.epochs, &self.offsets);
     }
 
-    /// Adds the next segment of the log.
+    /// Adds the next segment of the log, which begins at the end of the manifest.
     pub(crate) fn append(&mut self, segment: RemoteSegment, log: &LocalLog) {
-        assert_eq!(segment.offsets.start, self.offsets.end, "a segment continues the manifest");
         self.offsets.end = segment.offsets.end;
         self.segments.reserve_exact(1);
         self.segments.push(segment);

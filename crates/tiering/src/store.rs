@@ -1,5 +1,6 @@
 //! The part of the bucket that belongs to one cluster: the names of its objects, and who may write them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,17 +116,13 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the objects in the folder with this key, but not those in its folders.
+    /// The topics that have a folder.
     ///
     /// # Errors
-    /// If some may be left.
-    pub async fn delete_objects_in(&self, folder: &str) -> Result<(), TieringError> {
-        let objects = self.bucket.list(folder).await?.objects;
-        let keys: Vec<String> = objects.iter().map(|name| format!("{folder}/{name}")).collect();
-        if !keys.is_empty() {
-            self.writable().await?.delete(&keys).await?;
-        }
-        Ok(())
+    /// The bucket's.
+    pub async fn stored_topics(&self) -> Result<BTreeSet<TopicId>, TieringError> {
+        let folders = self.bucket().list(&self.key(Self::TOPICS)).await?.folders;
+        Ok(folders.iter().filter_map(|name| name.parse().ok().map(TopicId)).collect())
     }
 
     /// The objects of a partition.
@@ -147,6 +144,11 @@ impl RemotePartition {
     #[must_use]
     pub fn manifest_key(&self) -> String {
         format!("{}/manifest", self.folder)
+    }
+
+    /// The key of the folder with a segment's objects.
+    pub(crate) fn segment_folder(&self, segment: SegmentId) -> String {
+        format!("{}/{segment}", self.folder)
     }
 
     /// The key of a segment's [`SegmentIndex`].
@@ -186,9 +188,6 @@ impl RemotePartition {
     ///
     /// # Errors
     /// The bucket's, after which the write may still be applied, or that this cluster is not the owner.
-    ///
-    /// # Panics
-    /// If nobody could read the manifest again.
     pub async fn write_manifest(
         &self,
         manifest: &mut Manifest,
@@ -197,9 +196,12 @@ impl RemotePartition {
         if manifest.generation > self.store.claim.generation {
             return Err(TieringError::TakenOver);
         }
-        assert!(manifest.is_ordered(), "{}: the segments of a manifest are in order", self.folder);
-        (manifest.generation, manifest.write_count) =
-            (self.store.claim.generation, manifest.write_count.wrapping_add(1));
+        if !manifest.is_ordered() {
+            // Nobody could read it again.
+            return Err(TieringError::Forbidden("the segments of the new manifest are out of order".to_owned()));
+        }
+        manifest.generation = self.store.claim.generation;
+        manifest.write_count = manifest.write_count.wrapping_add(1);
         Ok(self.store.writable().await?.put_if(&self.manifest_key(), manifest.encode(), former).await?)
     }
 
@@ -236,13 +238,5 @@ impl RemotePartition {
     /// The bucket's.
     pub async fn stored_segments(&self) -> Result<Vec<SegmentId>, TieringError> {
         Ok(self.store.bucket.list(&self.folder).await?.folders.iter().filter_map(|it| SegmentId::parse(it)).collect())
-    }
-
-    /// Deletes the objects of a segment.
-    ///
-    /// # Errors
-    /// If some may be left.
-    pub async fn delete_segment(&self, segment: SegmentId) -> Result<(), TieringError> {
-        self.store.delete_objects_in(&format!("{}/{segment}", self.folder)).await
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dohle_config::TopicConfig;
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::{Partition, PartitionError};
+use dohle_replication::{Partition, PartitionError, Removal};
 use dohle_seams::{OffloadExt, RandomnessExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -29,6 +29,14 @@ pub(crate) fn wants_uploads(config: &TopicConfig) -> bool {
     config.remote_storage_enable && !config.remote_log_copy_disable
 }
 
+/// What a round has left to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Backlog {
+    None,
+    /// The next round follows at once.
+    More,
+}
+
 pub(crate) struct ReplicaTask {
     pub(crate) replica: Arc<TieredReplica>,
     pub(crate) partition: Arc<Partition>,
@@ -37,7 +45,8 @@ pub(crate) struct ReplicaTask {
 impl ReplicaTask {
     /// Runs until the partition is closed.
     pub(crate) async fn run(self) {
-        let (mut leadership, mut failures) = (None, 0);
+        let mut leadership = None;
+        let mut failures = 0;
         while !self.partition.is_closed() {
             let before = self.circumstances();
             // Boxed, so that a task that waits is small.
@@ -50,7 +59,7 @@ impl ReplicaTask {
                 self.replica.warn(error, "cannot upload or delete segments; retrying");
             }
             failures = if result.is_err() { failures + 1 } else { 0 };
-            let has_more = result == Ok(true);
+            let has_more = result == Ok(Backlog::More);
             self.replica.progress.lock().problem = result.err().filter(|error| *error != TieringError::NotReady);
             let until = Instant::now() + self.pause(failures);
             // Any change of a topic wakes all of its tasks.
@@ -81,9 +90,10 @@ impl ReplicaTask {
         pause.mul_f64(1.0 - services.environment.randomness.below(100) as f64 / 1000.0)
     }
 
-    /// Returns whether more work is waiting.
-    async fn round(&self, leadership: &mut Option<Leadership>) -> Result<bool, TieringError> {
-        let (config, reader, epoch) = (self.partition.config(), self.partition.reader(), self.partition.leader_epoch());
+    async fn round(&self, leadership: &mut Option<Leadership>) -> Result<Backlog, TieringError> {
+        let config = self.partition.config();
+        let reader = self.partition.reader();
+        let epoch = self.partition.leader_epoch();
         if leadership.as_ref().map(Leadership::epoch) != epoch {
             *leadership = epoch.map(Leadership::new);
             *self.replica.progress.lock() = Progress::of(epoch);
@@ -91,21 +101,21 @@ impl ReplicaTask {
         if let Some(epoch) = self.partition.restoring_epoch() {
             let restored = self.restore(epoch).await;
             self.replica.count_attempt(RemoteCount::BuildStateRequests, RemoteCount::BuildStateErrors, &restored);
-            return restored.map(|()| false);
+            return restored.map(|()| Backlog::None);
         }
         if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
             self.on_disk(|partition| partition.change_log(|log| log.begin_tiering())).await?;
         }
         // The local start of a follower may be higher, and must not outlast a return to tiering.
         if epoch.is_some() && self.partition.gives_up_remote_records() {
-            self.raise_start(reader.first_base_offset(), epoch).await?;
+            self.give_up_remote_records().await?;
         }
         match leadership {
             Some(leadership) if self.replica.services.only_reads() => self.follow_owner(leadership.epoch()).await?,
             Some(leadership) => return self.lead(leadership).await,
             None => self.follow().await?,
         }
-        Ok(false)
+        Ok(Backlog::None)
     }
 
     /// Runs blocking work on a thread of the log directory.
@@ -122,16 +132,33 @@ impl ReplicaTask {
         self.replica.services.environment.clock.now_ms()
     }
 
-    /// Raises the log start offset, as far as records are committed, unless the leader epoch has changed.
-    async fn raise_start(&self, start: Offset, epoch: Option<LeaderEpoch>) -> Result<(), TieringError> {
-        if start > self.partition.reader().log_start_offset() {
-            self.on_disk(move |partition| {
-                partition.change_log(|log| {
-                    let start = if partition.leader_epoch() == epoch { start } else { Offset(0) };
-                    log.raise_log_start_offset(start.min(partition.high_watermark()))
-                })
-            })
-            .await?;
+    /// Removes the records that `choose` names while the log is locked.
+    async fn remove_records(
+        &self,
+        choose: impl FnOnce(&Partition) -> Option<Removal<'static>> + Send + 'static,
+    ) -> Result<(), TieringError> {
+        self.on_disk(|partition| partition.remove_records(|| choose(partition))).await
+    }
+
+    /// Adopts the start of the manifest, as far as records are committed, unless the leader epoch has ended.
+    async fn follow_remote_start(&self, start: Offset, epoch: LeaderEpoch) -> Result<(), TieringError> {
+        if start <= self.partition.reader().log_start_offset() {
+            return Ok(());
+        }
+        self.remove_records(move |partition| {
+            let is_current = partition.leader_epoch() == Some(epoch);
+            is_current.then(|| Removal::RemoteRetention { start: start.min(partition.high_watermark()) })
+        })
+        .await?;
+        self.partition.wake_watchers();
+        Ok(())
+    }
+
+    /// Lets the log of a leader begin at its first local segment.
+    async fn give_up_remote_records(&self) -> Result<(), TieringError> {
+        let reader = self.partition.reader();
+        if reader.first_base_offset() > reader.log_start_offset() {
+            self.remove_records(|_| Some(Removal::RemoteStorageDisabled)).await?;
             self.partition.wake_watchers();
         }
         Ok(())
@@ -139,7 +166,8 @@ impl ReplicaTask {
 
     /// Lets an elected replica without records continue after those in the bucket.
     async fn restore(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
-        let (remote, permit) = (self.replica.remote()?, self.replica.services.manifests.acquire().await);
+        let remote = self.replica.remote()?;
+        let permit = self.replica.services.manifests.acquire().await;
         let manifest = match remote.manifest().await? {
             Some((manifest, _)) => manifest,
             None if remote.stored_segments().await?.is_empty() => {
@@ -170,30 +198,18 @@ impl ReplicaTask {
         let start = manifest.offsets.start.min(reader.first_base_offset());
         self.replica.progress.lock().remote = Some(manifest.summary());
         drop((manifest, permit));
-        self.raise_start(start, Some(epoch)).await
+        self.follow_remote_start(start, epoch).await
     }
 
     /// The offset below which local retention wants to delete segments, if there are any.
     async fn locally_expired_end(&self) -> Result<Option<Offset>, TieringError> {
-        let (reader, now_ms) = (self.partition.reader(), self.now_ms());
+        let reader = self.partition.reader();
+        let now_ms = self.now_ms();
         if !wants_uploads(&self.partition.config()) || reader.first_base_offset() == reader.log_end_offset() {
             return Ok(None);
         }
         let find = move |it: &Partition| it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms));
         Ok(Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset()))
-    }
-
-    /// Deletes the local segments below the offset that `uploaded_end` returns while the log is locked.
-    async fn delete_local(
-        &self,
-        uploaded_end: impl FnOnce(&Partition) -> Offset + Send + 'static,
-    ) -> Result<(), TieringError> {
-        let replicas = self.replica.services.replicas.clone();
-        self.on_disk(move |partition| {
-            let end = || if wants_uploads(&partition.config()) { uploaded_end(partition) } else { Offset(0) };
-            replicas.upgrade().ok_or(PartitionError::NotHosted)?.delete_uploaded_segments(partition, end)
-        })
-        .await
     }
 
     /// Applies the local retention of a follower. It asks the bucket rather than its leader, which may have been given
@@ -203,11 +219,16 @@ impl ReplicaTask {
             return Ok(());
         }
         let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
-        let (remote, permit) = (self.replica.remote()?, self.replica.services.manifests.acquire().await);
+        let remote = self.replica.remote()?;
+        let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) =
             remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
         let cached = self.replica.publish(manifest, version);
         drop(permit);
-        self.delete_local(move |it| cached.manifest.uploaded_end(&LocalLog::of(it.reader())).min(expired_end)).await
+        self.remove_records(move |partition| {
+            let uploaded_end = cached.manifest.uploaded_end(&LocalLog::of(partition.reader()));
+            Some(Removal::Upload { end: uploaded_end.min(expired_end).min(partition.high_watermark()) })
+        })
+        .await
     }
 }

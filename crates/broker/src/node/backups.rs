@@ -12,7 +12,7 @@ use dohle_metadata::{Image, features};
 use dohle_model::{BrokerId, TopicId};
 use dohle_seams::{Environment, OffloadExt};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
-use dohle_tiering::{RemoteLogManager, Store, TieringError};
+use dohle_tiering::{BucketRemoval, RemoteLogManager, Store, TieringError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -159,9 +159,9 @@ impl Backups {
     async fn sweep(&self, topics: &BTreeSet<TopicId>) -> Result<(), TieringError> {
         let Some(store) = self.remote_logs.writable_store().filter(|_| !topics.is_empty()) else { return Ok(()) };
         for topic in store.stored_topics().await?.intersection(topics) {
-            if self.image.load().topic_by_id(*topic).is_none() {
-                store.delete_topic(*topic).await?;
-                tracing::info!(topic_id = %topic, "removed a deleted topic from the bucket");
+            let removal = BucketRemoval::deleted_topic(*topic, &self.image.load());
+            if let Some(removal) = removal {
+                store.remove(removal).await?;
             }
         }
         Ok(())

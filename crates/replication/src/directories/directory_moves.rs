@@ -36,6 +36,8 @@ use tokio::time::Instant;
 use crate::directories::directory_description::ReplicaDescription;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::Partition;
+use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
+use crate::removal::halfway;
 use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 use crate::traffic::rate_limit::RateLimit;
 
@@ -68,6 +70,24 @@ enum MoveError {
     /// The target directory cannot be written.
     #[error("cannot write the target directory: {0}")]
     Target(#[source] io::Error),
+    /// The copy could not get the partition's name, and the old folder could not get it back. The partition is offline.
+    #[error("cannot write the target directory, nor restore the old folder: {0}")]
+    Stranded(#[source] io::Error),
+}
+
+/// How an attempt to end a move has turned out.
+enum Switch {
+    Done,
+    /// The log has grown too much meanwhile.
+    TooMuchMissing,
+}
+
+/// One of the two folders that a partition has if the power failed right after a move.
+pub(crate) struct ReplacedFolder {
+    directory: Arc<HostedDirectory>,
+    topic_partition: TopicPartition,
+    /// The other one, whose log reaches at least as far.
+    successor: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -363,8 +383,7 @@ impl ReplicaManager {
         it.note(&progress);
         if progress.missing_bytes == 0 || (progress.missing_bytes <= LOCKED_BYTES_MAX && *attempts > 0) {
             *attempts += 1;
-            let is_done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)?;
-            if is_done {
+            if let Switch::Done = self.try_to_switch(it, copy, source, *attempts > PATIENCE)? {
                 return Ok(NextStep::Done);
             }
         }
@@ -387,14 +406,14 @@ impl ReplicaManager {
         target.make_future_folder(topic_partition, &it.unique, &metadata, &self.record_of(it))
     }
 
-    /// Prepares the end of a move, and ends it if the log has not grown too much meanwhile. Returns whether it has.
+    /// Prepares the end of a move, and ends it if the log has not grown too much meanwhile.
     fn try_to_switch(
         &self,
         it: &Move,
         copy: &mut LogCopy,
         source: &CopySource,
         is_in_haste: bool,
-    ) -> Result<bool, MoveError> {
+    ) -> Result<Switch, MoveError> {
         let disk = &*self.environment().disk;
         let Move { partition, target, .. } = it;
         copy.prepare(source)?;
@@ -412,7 +431,7 @@ impl ReplicaManager {
         let flushing = partition.flushing.lock();
         // If the target hangs now, the partition does, too, until the target counts as failed.
         let operation = target.operation();
-        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else { return Ok(false) };
+        let Some((old_folder, pause)) = self.switch(it, copy, is_in_haste)? else { return Ok(Switch::TooMuchMissing) };
         for directory in [&from, target] {
             if let Err(error) = directory.log_directory().sync_names() {
                 directory.fail(&error);
@@ -435,11 +454,8 @@ impl ReplicaManager {
         if target.failure().is_none() {
             let _ = self.write_checkpoint(target, Checkpoint::CleanedEnds);
         }
-        self.remove_folders_later(
-            &from,
-            vec![old_folder],
-            partition.config().file_delete_delay_ms.max(OLD_FOLDER_KEPT_MS),
-        );
+        let delay_ms = partition.config().file_delete_delay_ms.max(OLD_FOLDER_KEPT_MS);
+        self.delete_folders_later(&from, vec![old_folder], delay_ms);
         tracing::info!(
             topic_partition = %partition.topic_partition(),
             from = %from.path().display(),
@@ -448,7 +464,7 @@ impl ReplicaManager {
             pause_us = pause.as_micros(),
             "moved a replica to another log directory"
         );
-        Ok(true)
+        Ok(Switch::Done)
     }
 
     /// Lets the log continue in the target directory. Returns the old folder, and for how long the log was locked.
@@ -458,7 +474,7 @@ impl ReplicaManager {
         it: &Move,
         copy: &mut LogCopy,
         is_in_haste: bool,
-    ) -> Result<Option<(PathBuf, Duration)>, MoveError> {
+    ) -> Result<Option<(RemovedFolder, Duration)>, MoveError> {
         let Move { partition, target, .. } = it;
         let now_ms = self.environment().clock.now_ms();
         let source = partition.with_open_log(|log| log.copy_source(now_ms)).ok_or(MoveError::Stopped)?;
@@ -483,7 +499,7 @@ impl ReplicaManager {
             }
             *phase = Phase::Switching { is_cancelled: false };
         }
-        let (aside, folder) = rename_folders(it, copy).inspect_err(|_| it.end_switch(false))?;
+        let (aside, folder) = self.rename_folders(it, copy).inspect_err(|_| it.end_switch(false))?;
         log.continue_in(copy, folder);
         partition.set_directory(target);
         // Only now, so that at any time one of the two directories has the partition in its checkpoints.
@@ -517,7 +533,7 @@ impl ReplicaManager {
         match &error {
             MoveError::Source(error) if Fault::of(error) == Fault::Disk => it.partition.fail(error),
             // A full disk still serves its partitions.
-            MoveError::Target(error)
+            MoveError::Target(error) | MoveError::Stranded(error)
                 if Fault::of(error) == Fault::Disk
                     && error.kind() != io::ErrorKind::StorageFull
                     && it.target.failure().is_none() =>
@@ -526,33 +542,64 @@ impl ReplicaManager {
             }
             _ => {}
         }
-        if it.target.failure().is_none() && !moves.is_stopped.load(Ordering::Relaxed) {
-            let name = format!("{topic_partition}.{}-future", it.unique);
-            match self.environment().disk.remove_directory_all(&it.target.path().join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet");
-                }
-                _ => {}
-            }
+        // The next start completes a move whose copy is the only log.
+        let is_only_log = matches!(error, MoveError::Stranded(_));
+        if it.target.failure().is_some() || moves.is_stopped.load(Ordering::Relaxed) || is_only_log {
+            return;
+        }
+        match self.remove_folder(&it.target, topic_partition, FolderRemoval::AbandonedMove { unique: &it.unique }) {
+            Ok(folder) => self.delete_folders_later(&it.target, vec![folder], 0),
+            Err(FolderError::Storage(error)) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!(%topic_partition, %to, %error, "cannot remove the copy of a replica yet"),
         }
     }
 
+    /// Gives the copy the partition's name, and sets the old folder aside. Returns the old folder and the new one.
+    fn rename_folders(&self, it: &Move, copy: &LogCopy) -> Result<(RemovedFolder, PathBuf), MoveError> {
+        let Move { partition, target, .. } = it;
+        let source = partition.directory();
+        let topic_partition = partition.topic_partition();
+        let removal = FolderRemoval::FinishedMove { successor: copy.path(), unique: Some(&it.unique) };
+        let old_folder = match self.remove_folder(source, topic_partition, removal) {
+            Ok(folder) => folder,
+            Err(FolderError::Storage(error)) => return Err(MoveError::Source(error)),
+            Err(refusal) => return Err(MoveError::Target(refusal.into())),
+        };
+        let error = match target.log_directory().adopt(copy.path(), topic_partition) {
+            Ok(new_folder) => return Ok((old_folder, new_folder)),
+            Err(error) => error,
+        };
+        if let RemovedFolder::Renamed(path) = &old_folder
+            && let Err(source_error) = source.log_directory().adopt(path, topic_partition)
+        {
+            partition.fail(&halfway(source_error));
+            return Err(MoveError::Stranded(error));
+        }
+        Err(MoveError::Target(error))
+    }
+
     /// Decides which of two folders of a partition counts if a power failure came right after a move: the log that
-    /// reaches further. Returns the directory of the other one, or `None` if the folders do not come from a move.
+    /// reaches further. Returns the other one, or `None` if the folders do not come from a move.
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub(crate) fn replaced_by_move<'a>(
+    pub(crate) fn replaced_by_move(
         &self,
         topic_partition: &TopicPartition,
-        [a, b]: [&'a Arc<HostedDirectory>; 2],
-    ) -> io::Result<Option<&'a Arc<HostedDirectory>>> {
+        [a, b]: [&Arc<HostedDirectory>; 2],
+    ) -> io::Result<Option<ReplacedFolder>> {
         for (source, target) in [(a, b), (b, a)] {
             let folder = target.log_directory().partition_path(topic_partition);
             let record = MoveRecord::read(&*self.environment().disk, &folder)?;
             if record.is_some_and(|record| (record.source, record.target) == (source.id(), target.id())) {
                 let reach = |directory: &HostedDirectory| directory.log_directory().reach(topic_partition);
-                return Ok(Some(if reach(source)? > reach(target)? { target } else { source }));
+                let (replaced, kept) =
+                    if reach(source)? > reach(target)? { (target, source) } else { (source, target) };
+                return Ok(Some(ReplacedFolder {
+                    directory: Arc::clone(replaced),
+                    topic_partition: topic_partition.clone(),
+                    successor: kept.log_directory().partition_path(topic_partition),
+                }));
             }
         }
         Ok(None)
@@ -565,15 +612,15 @@ impl ReplicaManager {
     /// The disk's error.
     pub(crate) async fn finish_interrupted_moves(
         self: &Arc<Self>,
-        replaced: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+        replaced: Vec<ReplacedFolder>,
         image: &Arc<Image>,
     ) -> Result<Vec<(TopicPartition, Arc<HostedDirectory>)>, StartError> {
         let (manager, image) = (Arc::clone(self), Arc::clone(image));
         let finish = move || {
-            for (directory, topic_partition) in &replaced {
-                tracing::warn!(%topic_partition, path = %directory.path().display(), "removing the old log of a moved replica");
-                let aside = manager.set_aside(directory, topic_partition, "delete");
-                aside.map_err(|error| manager.storage(directory, error))?;
+            for ReplacedFolder { directory, topic_partition, successor } in &replaced {
+                let removal = FolderRemoval::FinishedMove { successor, unique: None };
+                let removed = manager.remove_folder(directory, topic_partition, removal);
+                removed.map_err(|error| manager.storage(directory, error.into()))?;
             }
             let mut interrupted = Vec::new();
             for directory in manager.directories() {
@@ -585,8 +632,9 @@ impl ReplicaManager {
                         tracing::info!(%topic_partition, path = %directory.path().display(), "completing a move");
                         directory.log_directory().adopt(&folder.path, topic_partition).map_err(storage)?;
                     } else {
-                        let aside = directory.path().join(format!("{topic_partition}.{}-delete", folder.unique));
-                        manager.environment().disk.rename(&folder.path, &aside).map_err(storage)?;
+                        let removal = FolderRemoval::AbandonedMove { unique: &folder.unique };
+                        let removed = manager.remove_folder(directory, topic_partition, removal);
+                        removed.map_err(|error| storage(error.into()))?;
                         interrupted.push((topic_partition.clone(), Arc::clone(directory)));
                     }
                 }
@@ -659,23 +707,6 @@ impl ReplicaManager {
             }
         }
         false
-    }
-}
-
-/// Gives the copy the partition's name, and sets the old folder aside. Returns the paths of the old folder and the new
-/// one.
-fn rename_folders(it: &Move, copy: &LogCopy) -> Result<(PathBuf, PathBuf), MoveError> {
-    let Move { partition, target, .. } = it;
-    let (from, topic_partition) = (partition.directory(), partition.topic_partition());
-    let aside = from.log_directory().set_aside(topic_partition, &it.unique, "delete").map_err(MoveError::Source)?;
-    match target.log_directory().adopt(copy.path(), topic_partition) {
-        Ok(folder) => Ok((aside, folder)),
-        Err(error) => {
-            if let Err(error) = from.log_directory().adopt(&aside, topic_partition) {
-                partition.fail(&error);
-            }
-            Err(MoveError::Target(error))
-        }
     }
 }
 

@@ -122,25 +122,6 @@ impl HostedDirectory {
         ProduceError::NoSpace(message.into())
     }
 
-    /// Deletes the folder of a partition that could not be renamed. A full disk may have no room for the longer name.
-    /// After any other error, the directory is offline. Blocks.
-    pub(crate) fn remove_at_once(&self, disk: &dyn Disk, topic_partition: &TopicPartition, error: io::Error) {
-        let folder = self.log_directory().partition_path(topic_partition);
-        let remove = || {
-            // If the process ends meanwhile, the next start needs this file to explain the folder.
-            for entry in
-                disk.list(&folder)?.iter().filter(|entry| !entry.is_directory && entry.name != "partition.metadata")
-            {
-                disk.remove_file(&folder.join(&entry.name))?;
-            }
-            disk.remove_directory_all(&folder)
-        };
-        let removed = if is_no_space(&error) { remove() } else { Err(error) };
-        if let Err(error) = removed {
-            self.fail(&error);
-        }
-    }
-
     /// Applies a look at the disk's free space. Returns when to look again. `prepare` runs before producers may
     /// continue; they wait for another look if it returns false. Blocks as long as `prepare` does.
     pub(crate) fn on_space(&self, space: DiskSpace, prepare: impl FnOnce() -> bool) -> Duration {

@@ -539,21 +539,30 @@ impl FetcherTask {
         answer: &PartitionData,
     ) -> NextStep {
         let epoch = position.leader_epoch;
+        let bounds = LeaderBounds {
+            high_watermark: Offset(answer.high_watermark),
+            log_start_offset: Offset(answer.log_start_offset),
+        };
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) if answer.diverging_epoch.epoch >= 0 => {
-                let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), Offset(answer.diverging_epoch.end_offset));
-                let start = Offset(answer.log_start_offset);
+                let end = Offset(answer.diverging_epoch.end_offset);
+                if end < Offset(0) {
+                    return NextStep::Later(format!("the leader names a divergence at the offset {end}"));
+                }
+                let diverging = (LeaderEpoch(answer.diverging_epoch.epoch), end);
+                let start = bounds.log_start_offset;
                 let truncate = move |partition: &Partition| partition.truncate_to_leader(epoch, diverging, start);
                 self.change_in(&*partition.directory().pools().upkeep, partition, truncate)
             }
+            // A leader that is deleting records may read the two at different moments, so the next answer may do.
+            Some(ErrorCode::None) if !bounds.are_ordered() => NextStep::Later(format!(
+                "the leader names the log start offset {} and the high watermark {}",
+                bounds.log_start_offset, bounds.high_watermark
+            )),
             Some(ErrorCode::None) => {
                 let records = match self.plausible_records(partition, position, answer).await {
                     Ok(records) => records,
                     Err(reason) => return NextStep::Later(reason.0),
-                };
-                let bounds = LeaderBounds {
-                    high_watermark: Offset(answer.high_watermark),
-                    log_start_offset: Offset(answer.log_start_offset),
                 };
                 let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
                 match position.destination {
@@ -698,7 +707,9 @@ impl FetcherTask {
             for answer in topic.partitions {
                 let partition = PartitionIndex(answer.partition_index);
                 let error = ErrorCode::from_code(answer.error_code);
-                let offset = if error == Some(ErrorCode::None) { Ok(Offset(answer.offset)) } else { Err(error) };
+                // Without a match, the offset is -1. A follower that truncated to it would give up its whole log.
+                let is_found = error == Some(ErrorCode::None) && answer.offset >= 0;
+                let offset = if is_found { Ok(Offset(answer.offset)) } else { Err(error) };
                 answers.insert(TopicPartition { topic: name.clone(), partition }, offset);
             }
         }

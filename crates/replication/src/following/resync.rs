@@ -12,20 +12,19 @@ mod progress;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_log::{FollowError, PartitionLog, ReplacementFolder, batch_headers};
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_seams::RandomnessExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::progress::{DeleteRetention, FetchRound, GapLease};
 use self::progress::{Outcome, ResyncProgress};
 use crate::directories::disk_reserve::resume_bytes;
-use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError, halfway};
+use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError};
 use crate::partition::{Partition, Role};
+use crate::removal::Removal;
 
 /// A copy that has run out of room begins again after this time at the latest, because the leader's log may have
 /// shrunk.
@@ -122,8 +121,7 @@ impl Partition {
         let _flushing = self.flushing.lock();
         let now_ms = self.environment.clock.now_ms();
         let folder = self.as_follower(fetched.leader_epoch, |log| {
-            log.raise_log_start_offset(fetched.bounds.log_start_offset)?;
-            self.high_watermark.fetch_max(self.reader().log_start_offset().0, Ordering::SeqCst);
+            self.follow_start(log, fetched.bounds.log_start_offset)?;
             Ok(log.replacement_folder(self.topic_id(), now_ms))
         })?;
         let current = self.role.read().follower().and_then(|it| Some((it.followed, it.resync.clone()?)));
@@ -230,28 +228,24 @@ impl Partition {
         fetched: &FetchedRecords,
         lease: GapLease,
     ) -> Result<(), FollowingError> {
-        let (directory, topic_partition) = (self.directory(), self.topic_partition());
-        let operation = directory.operation();
-        copy.raise_log_start_offset(fetched.bounds.log_start_offset)?;
+        let operation = self.directory().operation();
         copy.close_reporting(|| operation.advance())?;
-        let now_ms = self.environment.clock.now_ms();
-        let random = self.environment.randomness.below(u64::MAX);
-        let old_folder = self.as_follower(fetched.leader_epoch, |log| {
-            let old_folder = directory.log_directory().set_aside_for_replacement(topic_partition, now_ms, random)?;
-            log.replace_with(copy, &old_folder, self.topic_id(), now_ms).map_err(halfway)?;
-            directory.log_directory().sync_names().map_err(halfway)?;
-            self.flushes.on_truncated(Offset(0));
-            let high_watermark = fetched.bounds.high_watermark.min(self.reader().log_end_offset());
-            self.high_watermark.fetch_max(high_watermark.0, Ordering::SeqCst);
+        self.as_follower(fetched.leader_epoch, |log| {
+            log.remove(Removal::Resync(Box::new(copy)))?;
             if let Role::Follower(follower) = &mut *self.role.write() {
-                (follower.resync, follower.lease) = (None, lease);
+                follower.resync = None;
+                follower.lease = lease;
             }
-            Ok(old_folder)
+            self.follow_start(log, fetched.bounds.log_start_offset)?;
+            log.follow_high_watermark(fetched.bounds.high_watermark);
+            Ok(())
         })?;
-        directory.high_watermark_moved();
-        let (size_bytes, log_end_offset) = (self.reader().size_bytes(), self.reader().log_end_offset().0);
-        tracing::info!(%topic_partition, size_bytes, log_end_offset, "replaced a log with its new copy");
-        self.keep_replaced_log(&old_folder);
+        tracing::info!(
+            topic_partition = %self.topic_partition(),
+            size_bytes = self.reader().size_bytes(),
+            log_end_offset = self.reader().log_end_offset().0,
+            "replaced a log with its new copy"
+        );
         Ok(())
     }
 }

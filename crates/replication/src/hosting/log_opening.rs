@@ -10,12 +10,14 @@ use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, Partitio
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
-use dohle_seams::{Fault, OffloadExt, RandomnessExt};
+use dohle_seams::{Fault, OffloadExt};
 
 use crate::directories::current_directory::ChosenDirectory;
+use crate::directories::directory_moves::ReplacedFolder;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::Partition;
+use crate::removal::folders::FolderRemoval;
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// A partition to host.
@@ -65,7 +67,7 @@ pub(crate) struct FoundFolders {
     /// Hosted partitions whose folders do not name the cluster that placed them.
     pub(crate) unsigned: Vec<(Arc<HostedDirectory>, TopicPartition, TopicId)>,
     /// Folders that another one replaces: a crash has interrupted the end of a move.
-    pub(crate) replaced: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+    pub(crate) replaced: Vec<ReplacedFolder>,
 }
 
 /// Whether the partition's folder already existed.
@@ -285,8 +287,9 @@ impl ReplicaManager {
         }
         let opened = match opened {
             Err(LogError::TopicId { found, .. }) if is_of_deleted_topic() => {
-                tracing::warn!(%topic_partition, %topic_id, %found, "set aside the log of an earlier topic of this name");
-                self.set_aside(directory, topic_partition, "stray").map_err(|error| self.storage(directory, error))?;
+                tracing::warn!(%topic_partition, %topic_id, %found, "found the log of an earlier topic of this name");
+                let removed = self.remove_folder(directory, topic_partition, FolderRemoval::Stray);
+                removed.map_err(|error| self.storage(directory, error.into()))?;
                 known_high_watermark = Offset(0);
                 open(false)
             }
@@ -332,18 +335,6 @@ impl ReplicaManager {
         StartError::Directory { path: directory.log_directory().path().to_owned(), source }
     }
 
-    /// Renames a partition's folder to end in `-delete` or `-stray`. `LogDirectory::sync_names` makes the new name
-    /// durable. Blocks.
-    pub(crate) fn set_aside(
-        &self,
-        directory: &HostedDirectory,
-        topic_partition: &TopicPartition,
-        suffix: &str,
-    ) -> io::Result<std::path::PathBuf> {
-        let unique = hex::encode(self.environment().randomness.uuid().0);
-        directory.log_directory().set_aside(topic_partition, &unique, suffix)
-    }
-
     /// Compares the partitions' folders with `image`. Changes nothing: a start that is refused leaves them as they
     /// were.
     ///
@@ -381,7 +372,7 @@ impl ReplicaManager {
                     if let Some(other) = placed.insert(topic_partition.clone(), directory) {
                         let replaced = self.replaced_by_move(&topic_partition, [other, directory]);
                         if let Some(replaced) = replaced.map_err(storage)? {
-                            found.replaced.push((Arc::clone(replaced), topic_partition));
+                            found.replaced.push(replaced);
                             continue;
                         }
                         let directories = [other.path().to_owned(), directory.path().to_owned()];
@@ -461,17 +452,12 @@ impl ReplicaManager {
         let manager = Arc::clone(self);
         let job = move || {
             for (directory, topic_partition) in &strays {
-                let path = match manager.set_aside(directory, topic_partition, "stray") {
-                    Ok(path) => path,
+                match manager.remove_folder(directory, topic_partition, FolderRemoval::Stray).map_err(io::Error::from) {
+                    Ok(_) => {}
                     // A full disk may have no room for the longer name. The folder does no harm: it names its topic.
-                    Err(error) if Fault::of(&error) == Fault::Shortage => continue,
+                    Err(error) if Fault::of(&error) == Fault::Shortage => {}
                     Err(error) => return Err(manager.storage(directory, error)),
-                };
-                tracing::warn!(
-                    %topic_partition,
-                    path = %path.display(),
-                    "set aside the log of a partition that the cluster does not place here"
-                );
+                }
             }
             for directory in manager.directories() {
                 let log_directory = directory.log_directory();
@@ -509,20 +495,6 @@ impl ReplicaManager {
                         Err(error) => tracing::warn!(%topic_partition, %error, "cannot write partition.metadata"),
                         Ok(()) => {}
                     }
-                }
-            }));
-        }
-    }
-
-    /// Deletes the folders that earlier runs set aside for deletion.
-    pub(crate) fn remove_leftovers_in_background(self: &Arc<Self>) {
-        for directory in self.directories() {
-            let (manager, at) = (Arc::clone(self), Arc::clone(directory));
-            directory.pools().deletions.spawn(Box::new(move || {
-                let is_kept = |folder: &std::path::Path| manager.shows_offline_move(folder);
-                if let Err(error) = at.log_directory().remove_leftovers(is_kept) {
-                    let path = at.path().display();
-                    tracing::warn!(%path, %error, "cannot delete the folders that earlier runs set aside for deletion");
                 }
             }));
         }

@@ -1,7 +1,6 @@
 //! How partitions take the steps that [`hosting`](super) decides: in the pools of their log directories.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::following::FollowedLeader;
 use crate::hosting::log_opening::{OpenResult, Placement};
 use crate::leading::leader_state::{LeaderState, Leadership};
 use crate::partition::{CloseReason, Partition};
+use crate::removal::folders::{FolderError, FolderRemoval, RemovedFolder};
 use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 
 /// How long a log directory may take to tell which partitions it has. Otherwise it gets no new ones.
@@ -141,16 +141,20 @@ impl ReplicaManager {
         let reached = gone.iter().map(|partition| (partition.topic_partition().clone(), None)).collect();
         let (manager, at) = (Arc::clone(&self), Arc::clone(&directory));
         if let Some(set_aside) = self.work_in(&directory, move || manager.set_files_aside(at, &gone)).await {
-            for (delay_ms, paths) in set_aside {
-                self.remove_folders_later(&directory, paths, delay_ms);
+            for (delay_ms, folders) in set_aside {
+                self.delete_folders_later(&directory, folders, delay_ms);
             }
         }
         self.advance(reached).await;
     }
 
     /// Renames the folders of closed partitions, and returns them by the delay after which they may be deleted. Blocks.
-    fn set_files_aside(&self, directory: Arc<HostedDirectory>, gone: &[Arc<Partition>]) -> BTreeMap<i64, Vec<PathBuf>> {
-        let mut set_aside: BTreeMap<i64, Vec<PathBuf>> = BTreeMap::new();
+    fn set_files_aside(
+        &self,
+        directory: Arc<HostedDirectory>,
+        gone: &[Arc<Partition>],
+    ) -> BTreeMap<i64, Vec<RemovedFolder>> {
+        let mut set_aside: BTreeMap<i64, Vec<RemovedFolder>> = BTreeMap::new();
         let mut changed = vec![directory];
         for partition in gone {
             partition.release_files();
@@ -163,9 +167,15 @@ impl ReplicaManager {
                 changed.push(Arc::clone(directory));
             }
             let _operation = directory.operation();
-            match self.set_aside(directory, partition.topic_partition(), "delete") {
-                Ok(path) => set_aside.entry(partition.config().file_delete_delay_ms).or_default().push(path),
-                Err(error) => directory.remove_at_once(&*self.environment().disk, partition.topic_partition(), error),
+            let topic_id = partition.topic_id();
+            let removal = match self.name_of_existing_topic(topic_id) {
+                Some(_) => FolderRemoval::Reassignment(topic_id),
+                None => FolderRemoval::DeletedTopic(topic_id),
+            };
+            match self.remove_folder(directory, partition.topic_partition(), removal) {
+                Ok(folder) => set_aside.entry(partition.config().file_delete_delay_ms).or_default().push(folder),
+                Err(FolderError::Storage(error)) => directory.fail(&error),
+                Err(FolderError::OtherTopic(_) | FolderError::NoSuccessor(_)) => {}
             }
         }
         for directory in changed.iter().filter(|directory| directory.failure().is_none()) {

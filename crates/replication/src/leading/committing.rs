@@ -15,13 +15,13 @@
 //! The end of the log is read under the same locks, because it moves back when a follower truncates its log. A position
 //! that a follower has reported counts only in the leader epoch in which it was fetched.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::Instant;
 
 use crate::leading::leader_state::{FollowerFetch, IsrProposal};
+use crate::partition::offsets::Movement;
 use crate::partition::{Partition, PartitionError};
 
 /// How far the records of one leadership have come.
@@ -39,7 +39,7 @@ impl Partition {
     /// One past the last committed record: consumers read up to here.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
-        Offset(self.high_watermark.load(Ordering::SeqCst))
+        self.offsets.high_watermark()
     }
 
     /// Consumers with `read_committed` read up to here: every transaction before it has ended.
@@ -70,24 +70,16 @@ impl Partition {
     /// Advances the high watermark to what the replicas have, and completes the requests that wait for it. Returns
     /// `None` if this broker does not lead.
     pub(crate) fn advance_high_watermark(&self) -> Option<Progress> {
-        let (progress, has_moved) = {
-            let role = self.role.read();
-            let leader = role.leader()?;
-            let log_end = self.reader().log_end_offset();
-            let settled_end = self.flushes.settled_end(log_end);
-            let next = leader.high_watermark(settled_end).unwrap_or(Offset(0));
-            // Ordered with the registration of waiting fetches: a fetch that registers too late to be woken reads the
-            // new value.
-            let before = Offset(self.high_watermark.fetch_max(next.0, Ordering::SeqCst));
-            let high_watermark = before.max(next);
-            assert!(
-                high_watermark <= self.reader().log_end_offset(),
-                "{}: the high watermark {high_watermark} is beyond the end of the log",
-                self.topic_partition()
-            );
-            (Progress { leadership: leader.leading_since(), high_watermark, settled_end }, before < next)
-        };
-        if has_moved {
+        let role = self.role.read();
+        let leader = role.leader()?;
+        let settled_end = self.flushes.settled_end(self.reader().log_end_offset());
+        let replicated_end = leader.high_watermark(settled_end).unwrap_or(Offset(0));
+        let committed = self.offsets.commit(replicated_end);
+        let progress =
+            Progress { leadership: leader.leading_since(), high_watermark: self.high_watermark(), settled_end };
+        drop(role);
+        let movement = committed.inspect_err(|violation| self.fail_check(violation)).ok()?;
+        if movement == Movement::Moved {
             self.directory().high_watermark_moved();
             self.appends.complete(&progress);
             self.wake_watchers();

@@ -6,6 +6,7 @@ use dohle_protocol::ErrorCode;
 use crate::leading::leader_state::LeaderState;
 use crate::leading::record_source::ReadOnly;
 use crate::partition::{Partition, PartitionError};
+use crate::removal::{Removal, RemovalError};
 
 /// Why records cannot be deleted.
 #[derive(Debug, thiserror::Error)]
@@ -58,22 +59,17 @@ impl Partition {
         if policy.compact && !policy.delete {
             return Err(DeleteRecordsError::CompactedOnly);
         }
-        let raised = self.with_open_log(|log| {
-            let high_watermark = self.high_watermark();
-            let requested = before.unwrap_or(high_watermark);
-            if requested.0 < 0 || requested > high_watermark {
-                return Err(DeleteRecordsError::OutOfRange { requested, high_watermark });
-            }
-            let _operation = self.directory().operation();
-            match log.raise_log_start_offset(requested) {
-                Ok(()) => Ok(requested),
-                Err(error) => {
-                    self.fail(&error);
-                    Err(PartitionError::Offline(error.to_string().into()).into())
-                }
-            }
-        });
-        let requested = raised.unwrap_or_else(|| Err(self.why_not_leading().into()))?;
+        let mut log = self.lock_log();
+        let high_watermark = self.high_watermark();
+        let requested = before.unwrap_or(high_watermark);
+        if requested.0 < 0 || requested > high_watermark {
+            return Err(DeleteRecordsError::OutOfRange { requested, high_watermark });
+        }
+        match log.remove(Removal::DeleteRecords { start: requested }) {
+            Ok(()) => drop(log),
+            Err(RemovalError::Outdated) => return Err(self.why_not_leading().into()),
+            Err(error) => return Err(PartitionError::Offline(error.to_string().into()).into()),
+        }
         self.wake_watchers();
         Ok(requested)
     }

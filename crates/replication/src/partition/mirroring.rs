@@ -1,9 +1,7 @@
 //! What mirroring does to a partition that this broker leads. The crate `mirroring` decides when; nothing here reaches
 //! the source.
 
-use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dohle_log::{FollowError, PartitionLog, Waiting, batch_headers};
@@ -12,10 +10,11 @@ use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::OffloadExt;
 
-use crate::following::halfway;
 use crate::leading::leader_state::LeaderState;
 use crate::leading::record_source::{MirrorLeadership, RecordSource};
+use crate::partition::locked_log::LockedLog;
 use crate::partition::{Partition, PartitionError};
+use crate::removal::{Removal, RemovalError};
 use crate::replica_manager::SHORTAGE_PAUSE;
 use crate::traffic::TopicCount;
 
@@ -37,6 +36,16 @@ pub enum MirrorError {
     /// A batch is damaged, or the disk has failed.
     #[error(transparent)]
     Append(#[from] FollowError),
+}
+
+impl From<RemovalError> for MirrorError {
+    fn from(error: RemovalError) -> Self {
+        match error {
+            // A partition that has failed a check no longer leads.
+            RemovalError::Outdated | RemovalError::Forbidden(_) => Self::Outdated,
+            RemovalError::Storage(error) => Self::Append(error.into()),
+        }
+    }
 }
 
 /// How far a partition that is or was mirrored has come.
@@ -131,28 +140,24 @@ impl Partition {
         source_end: Offset,
     ) -> Result<Offset, MirrorError> {
         let Some(first) = batch_headers(batches).next() else { return Ok(at.end) };
-        let (reader, now_ms) = (self.reader(), self.environment.clock.now_ms());
+        let reader = self.reader();
+        let now_ms = self.environment.clock.now_ms();
         let end = self.as_mirror(at, |log| {
             if Some(LeaderEpoch(first.partition_leader_epoch)) < reader.latest_epoch() {
-                // Forgets an epoch without records from before a reversal.
-                log.truncate_to(at.end)?;
+                // Such an epoch is from before a reversal.
+                log.forget_empty_epochs().map_err(FollowError::from)?;
             }
-            // The source has deleted only a part of this batch.
-            let rewinds = first.base_offset < at.end.0 && reader.log_start_offset() == at.end;
-            if rewinds {
-                self.change_mirror(|mirror| mirror.holds_high_watermark = true);
-                self.high_watermark.store(first.base_offset, Ordering::SeqCst);
-            }
+            let start = reader.log_start_offset();
             let appended = self.write_as_mirror(log, |log| log.append_as_follower(batches, at.leader_epoch, now_ms));
             // Only records that are still behind the source count as those of past producers.
             let past_end = if reader.log_end_offset() < source_end { source_end } else { at.end };
             log.limit_followed_producers(at.end, past_end, now_ms);
-            if rewinds {
-                log.raise_log_start_offset(at.end)?;
-                self.high_watermark.store(reader.log_start_offset().0, Ordering::SeqCst);
-                self.change_mirror(|mirror| mirror.holds_high_watermark = false);
+            // An empty log moves back to its first batch if the source has deleted only a part of that.
+            if reader.log_start_offset() < start {
+                log.fit_high_watermark();
+                log.remove(Removal::SourceStart { start: start.min(self.high_watermark()) })?;
             }
-            appended
+            Ok(appended?)
         })?;
         let records = batch_headers(batches).map(|header| usize::try_from(header.record_count).unwrap_or(0));
         self.traffic().add(TopicCount::RecordsIn, records.sum());
@@ -165,21 +170,15 @@ impl Partition {
     /// # Errors
     /// See [`MirrorError`].
     pub fn skip_mirrored(&self, at: MirrorPosition, start: Offset) -> Result<Offset, MirrorError> {
-        assert!(start > at.end, "a leader skips only forwards");
-        self.as_mirror(at, |log| {
-            self.check_room_for_restart(0)?;
-            self.restart_mirror(log, start).map_err(halfway)?;
-            self.wake_watchers();
-            Ok(())
-        })
+        self.as_mirror(at, |log| Ok(log.remove(Removal::BehindSource { start })?))
     }
 
     /// Adopts the log start offset of the source as far as records are committed, unless `epoch` has ended. Blocks.
     pub fn raise_mirrored_start(&self, epoch: LeaderEpoch, start: Offset) {
         // An error has taken the partition offline.
-        let _ = self.change_log(|log| {
+        let _ = self.remove_records(|| {
             let is_current = self.mirror_epoch() == Some(epoch);
-            if is_current { log.raise_log_start_offset(start.min(self.high_watermark())) } else { Ok(()) }
+            is_current.then(|| Removal::SourceStart { start: start.min(self.high_watermark()) })
         });
         self.wake_watchers();
     }
@@ -188,7 +187,7 @@ impl Partition {
     fn as_mirror(
         &self,
         at: MirrorPosition,
-        change: impl FnOnce(&mut PartitionLog) -> Result<(), FollowError>,
+        change: impl FnOnce(&mut LockedLog<'_>) -> Result<(), MirrorError>,
     ) -> Result<Offset, MirrorError> {
         // The lock keeps another epoch from beginning.
         let mut log = self.lock_log();
@@ -197,13 +196,13 @@ impl Partition {
         }
         let _operation = self.directory().operation();
         let changed = change(&mut log);
-        if let Err(FollowError::Storage(error)) = &changed {
+        if let Err(MirrorError::Append(FollowError::Storage(error))) = &changed {
             self.fail(error);
         }
         self.reader().confirm();
         self.wake_followers();
         self.advance_high_watermark();
-        Ok(changed.map(|()| self.reader().log_end_offset())?)
+        changed.map(|()| self.reader().log_end_offset())
     }
 
     /// Keeps what `write` appends from being committed before the flush that the topic may require.
@@ -225,48 +224,49 @@ impl Partition {
         }
     }
 
-    fn restart_mirror(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
-        log.restart_at(start, self.environment.clock.now_ms())?;
-        self.flushes.on_truncated(Offset(0));
-        self.high_watermark.store(start.0, Ordering::SeqCst);
-        self.directory().high_watermark_moved();
-        Ok(())
-    }
-
     /// Carries out the recovery or the reset with which the epoch of `state` begins, if any. Blocks.
-    pub(crate) fn begin_mirror_epoch(&self, log: &mut PartitionLog, state: &mut LeaderState) {
-        let (epoch, reader) = (state.leader_epoch(), self.reader());
+    pub(crate) fn begin_mirror_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
+        let epoch = state.leader_epoch();
         let Some(mirror) = &mut state.mirror else { return };
         if let Some((cause, offset)) = mirror.recovery.take().filter(|_| self.restoring_epoch().is_none()) {
             // The high watermark may go back, which ends all that has relied on it.
             self.resign();
-            if let Err(error) = self.recover_mirror(log, cause, offset) {
-                self.fail(&halfway(error));
-            }
+            self.recover_mirror(log, cause, offset);
         }
-        let end = reader.log_end_offset();
-        let last_epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
-        mirror.lacks_reset = match state.source {
-            RecordSource::Mirror => false,
-            // An earlier leader may have replicated only the markers.
-            RecordSource::Reset => end.0 > 0 && (last_epoch < Some(mirror.base_epoch) || !log.producers().is_empty()),
-            // An unclean leader may have missed the stop, or have only some of its markers. A log without records may
-            // know only the times of producers.
-            RecordSource::Producers | RecordSource::Markers => match last_epoch {
-                Some(last) => {
-                    last < mirror.base_epoch
-                        || self.copied_end(mirror.base_epoch).is_some_and(|end| log.knows_producer_before(end))
-                }
-                None => {
-                    log.producers().iter().map(|it| it.last_timestamp).max().is_some_and(|ms| ms < mirror.changed_at_ms)
-                }
-            },
-        };
+        mirror.lacks_reset = self.lacks_reset(log, state.source, mirror);
         if mirror.lacks_reset {
             // The followers of the former epoch may be ahead, and must not commit the reset.
             self.change_mirror(|former| former.holds_high_watermark = true);
             if let Some(aborted) = self.reset_producers(log, epoch) {
-                (mirror.lacks_reset, mirror.aborted_transactions) = (false, aborted);
+                mirror.lacks_reset = false;
+                mirror.aborted_transactions = aborted;
+            }
+        }
+    }
+
+    /// Whether the log still has producers of the source, although the topic is no longer mirrored.
+    fn lacks_reset(&self, log: &PartitionLog, source: RecordSource, mirror: &MirrorLeadership) -> bool {
+        let reader = self.reader();
+        let end = reader.log_end_offset();
+        let last_epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
+        let has_own_records = last_epoch.is_some_and(|epoch| epoch >= mirror.base_epoch);
+        match source {
+            RecordSource::Mirror => false,
+            RecordSource::Reset => {
+                let was_never_written = end == Offset(0);
+                // An earlier leader may have replicated only the markers.
+                let is_reset = has_own_records && log.producers().is_empty();
+                !was_never_written && !is_reset
+            }
+            // An unclean leader may have missed the stop, or have only some of its markers.
+            RecordSource::Producers | RecordSource::Markers if has_own_records => {
+                self.copied_end(mirror.base_epoch).is_some_and(|end| log.knows_producer_before(end))
+            }
+            RecordSource::Producers | RecordSource::Markers if last_epoch.is_some() => true,
+            // A log without records may know only the times of producers.
+            RecordSource::Producers | RecordSource::Markers => {
+                let last_write_ms = log.producers().iter().map(|producer| producer.last_timestamp).max();
+                last_write_ms.is_some_and(|time_ms| time_ms < mirror.changed_at_ms)
             }
         }
     }
@@ -277,22 +277,25 @@ impl Partition {
         self.reader().leader_epoch_at(end.plus(-1)).filter(|epoch| *epoch < base_epoch).map(|_| end)
     }
 
-    fn recover_mirror(&self, log: &mut PartitionLog, cause: MirrorFailureCause, offset: Offset) -> io::Result<()> {
-        let (reader, from) = (self.reader(), self.reader().log_end_offset().0);
-        if cause != MirrorFailureCause::Diverged || offset == Offset(0) {
-            self.truncate_log(log, reader.local_log_start_offset())?;
-            self.restart_mirror(log, offset)?;
-        } else if offset >= self.truncation_limit() {
-            self.truncate_log(log, offset)?;
-            self.high_watermark.fetch_min(reader.log_end_offset().0, Ordering::SeqCst);
-            self.flushes.on_truncated(reader.log_end_offset());
-        } else {
+    fn recover_mirror(&self, log: &mut LockedLog<'_>, cause: MirrorFailureCause, offset: Offset) {
+        let shares_records = cause == MirrorFailureCause::Diverged && offset != Offset(0);
+        if shares_records && offset < self.truncation_limit() {
             // More would be lost than the failure has told. The partition fails again, with the present facts.
-            return Ok(());
+            return;
         }
-        let (topic_partition, to) = (self.topic_partition(), reader.log_end_offset().0);
-        tracing::warn!(%topic_partition, cause = cause.name(), from, to, "a failed mirror continues at another offset");
-        Ok(())
+        let removal = if shares_records {
+            Removal::MirrorTruncation { end: offset }
+        } else {
+            Removal::MirrorRestart { start: offset }
+        };
+        let from = self.reader().log_end_offset().0;
+        // An error has taken the partition offline.
+        if log.remove(removal).is_ok() {
+            let topic_partition = self.topic_partition();
+            let to = self.reader().log_end_offset().0;
+            let cause = cause.name();
+            tracing::warn!(%topic_partition, cause, from, to, "a failed mirror continues at another offset");
+        }
     }
 
     /// Returns the number of aborted transactions. After an error, such as a full disk, it tries again later.

@@ -1,15 +1,15 @@
 //! What tiered storage does to a partition. The crate `tiering` decides when; nothing here reaches the bucket.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use dohle_log::{LogState, PartitionLog, ReadError};
 use dohle_model::{LeaderEpoch, Offset};
 
-use crate::following::{FollowingError, halfway};
+use crate::following::FollowingError;
 use crate::leading::leader_state::LeaderState;
+use crate::partition::locked_log::LockedLog;
 use crate::partition::{Partition, PartitionError, Role};
-use crate::replica_manager::ReplicaManager;
+use crate::removal::{Removal, RemovalError};
 
 impl Partition {
     /// Whether its topic is tiered, and this broker has no bucket. It then neither leads nor follows: it could not
@@ -45,25 +45,32 @@ impl Partition {
     /// # Errors
     /// The disk's error.
     pub fn finish_restoring(&self, epoch: LeaderEpoch, remote: Option<&LogState>) -> Result<(), PartitionError> {
-        self.change_log(|log| {
-            let mut state = match &*self.role.read() {
-                Role::Restoring(state) if state.leader_epoch() == epoch => state.clone(),
-                _ => return Ok(()),
-            };
-            if let Some(remote) = remote {
-                // Mirrored transactions end with the markers of the source, or with the reset of the producers.
-                let last_epoch = remote.epochs.iter().rfind(|(_, start)| *start < remote.offset).map(|it| it.0);
-                let is_mirrored = state.mirror.as_ref().is_some_and(|mirror| last_epoch < Some(mirror.base_epoch));
-                self.continue_after(log, remote, Some(epoch).filter(|_| !is_mirrored))?;
+        let mut log = self.lock_log();
+        let mut state = match &*self.role.read() {
+            Role::Restoring(state) if state.leader_epoch() == epoch => state.clone(),
+            _ => return Ok(()),
+        };
+        if let Some(remote) = remote {
+            // Mirrored transactions end with the markers of the source, or with the reset of the producers.
+            let last_epoch = remote.epochs.iter().rfind(|(_, start)| *start < remote.offset).map(|it| it.0);
+            let is_mirrored = state.mirror.as_ref().is_some_and(|mirror| last_epoch < Some(mirror.base_epoch));
+            let aborting_in = if is_mirrored { None } else { Some(epoch) };
+            match self.continue_after(&mut log, remote, aborting_in) {
+                Ok(()) => {}
+                Err(RemovalError::Outdated) => return Ok(()),
+                Err(error) => return Err(PartitionError::Offline(error.to_string().into())),
             }
-            self.begin_epoch(log, &mut state);
-            let mut role = self.role.write();
-            // The log's lock admits no other role meanwhile, except that of being idle.
-            if matches!(*role, Role::Restoring(_)) {
-                self.change_role(&mut role, Role::Leader(*state));
-            }
-            Ok(())
-        })?;
+        }
+        let operation = self.directory().operation();
+        self.begin_epoch(&mut log, &mut state);
+        drop(operation);
+        let mut role = self.role.write();
+        // The log's lock admits no other role meanwhile, except that of being idle.
+        if matches!(*role, Role::Restoring(_)) {
+            self.change_role(&mut role, Role::Leader(*state));
+        }
+        drop(role);
+        drop(log);
         self.mark();
         self.advance_high_watermark();
         Ok(())
@@ -79,20 +86,18 @@ impl Partition {
 
     fn continue_after(
         &self,
-        log: &mut PartitionLog,
+        log: &mut LockedLog<'_>,
         state: &LogState,
-        leading_in: Option<LeaderEpoch>,
-    ) -> io::Result<()> {
-        self.check_room_for_restart(state.producer_snapshot.len())?;
+        aborting_in: Option<LeaderEpoch>,
+    ) -> Result<(), RemovalError> {
+        let before = self.reader().log_end_offset();
+        log.remove(Removal::BehindBucket { state, aborting_in })?;
         tracing::info!(
             topic_partition = %self.topic_partition(),
-            from = self.reader().log_end_offset().0,
+            from = before.0,
             to = state.offset.0,
             "continuing after the records in remote storage"
         );
-        log.restart_after(state, leading_in, self.environment.clock.now_ms()).map_err(halfway)?;
-        self.high_watermark.store(state.offset.0, Ordering::SeqCst);
-        self.flushes.on_truncated(Offset(0));
         Ok(())
     }
 
@@ -107,7 +112,7 @@ impl Partition {
         state.map_err(|source| self.read_error(ReadError::Storage { path: self.reader().active_file(), source }))
     }
 
-    /// Changes the log, whatever the role, and handles the disk's error. It must not append or truncate. Blocks.
+    /// Changes the log, whatever the role, and handles the disk's error. It must not append or remove. Blocks.
     ///
     /// # Errors
     /// If the partition is closed, or `change` fails.
@@ -124,22 +129,5 @@ impl Partition {
             self.fail(&source);
             PartitionError::Offline(source.to_string().into())
         })
-    }
-}
-
-impl ReplicaManager {
-    /// Deletes the local segments below the offset that `uploaded_end` returns while the log is locked. Blocks.
-    ///
-    /// # Errors
-    /// Those of [`Partition::change_log`].
-    pub fn delete_uploaded_segments(
-        &self,
-        partition: &Partition,
-        uploaded_end: impl FnOnce() -> Offset,
-    ) -> Result<(), PartitionError> {
-        let removed =
-            partition.change_log(|log| log.remove_uploaded_segments(uploaded_end().min(partition.high_watermark())))?;
-        self.remove_files_later(partition.directory(), removed.0, partition.config().file_delete_delay_ms);
-        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::{CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog};
+use dohle_log::{CompactedSegment, CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog};
 use dohle_model::{TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt};
 use futures_util::future::join_all;
@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
-use crate::following::halfway;
 use crate::partition::Partition;
+use crate::removal::{Removal, RemovalError};
 use crate::replica_manager::ReplicaManager;
 use crate::traffic::rate_limit::RateLimit;
 
@@ -240,9 +240,9 @@ impl ReplicaManager {
     /// Compacts one log. Returns whether it did. Blocks.
     fn compact_log(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> bool {
         let error = match self.try_to_compact(partition, buffer_bytes) {
-            Ok(has_compacted) => {
-                *self.compactor().is_disk_full.lock() &= !has_compacted;
-                return has_compacted;
+            Ok(()) => {
+                *self.compactor().is_disk_full.lock() = false;
+                return true;
             }
             // The files of a closed partition may be gone.
             Err(_) if partition.is_closed() => return false,
@@ -269,14 +269,13 @@ impl ReplicaManager {
         false
     }
 
-    fn try_to_compact(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> Result<bool, CompactionError> {
-        let Some(compaction) = partition.choose_compaction()? else { return Ok(false) };
-        let rewritten = self.rewrite(partition, &compaction, buffer_bytes);
-        match rewritten {
-            // The files are gone, and so is the reason for an error.
-            Err(_) if partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true) => Ok(false),
-            other => other,
-        }
+    /// Fails with [`CompactionError::Stopped`] if the log no longer needs this compaction.
+    fn try_to_compact(&self, partition: &Arc<Partition>, buffer_bytes: usize) -> Result<(), CompactionError> {
+        let compaction = partition.choose_compaction()?.ok_or(CompactionError::Stopped)?;
+        let Err(error) = self.rewrite(partition, &compaction, buffer_bytes) else { return Ok(()) };
+        let has_lost_segments = partition.with_open_log(|log| log.has_lost_segments_of(&compaction)) == Some(true);
+        // If the files are gone, so is the reason for an error.
+        Err(if has_lost_segments { CompactionError::Stopped } else { error })
     }
 
     /// Counts what was read and written, and pauses while the rate is above the limit. Returns whether the partition is
@@ -299,7 +298,7 @@ impl ReplicaManager {
         partition: &Arc<Partition>,
         compaction: &Compaction,
         buffer_bytes: usize,
-    ) -> Result<bool, CompactionError> {
+    ) -> Result<(), CompactionError> {
         let started = Instant::now();
         let goes_on = |size_bytes: usize| self.pace(partition, size_bytes) && !partition.is_resyncing();
         let mut seed = [0; 8];
@@ -308,16 +307,11 @@ impl ReplicaManager {
         let memory = KeyMemory { bytes_max: buffer_bytes, fill_max, seed: u64::from_le_bytes(seed) };
         let keys = without_panic(|| compaction.read_keys(&memory, &goes_on))?;
         let mut transactions = CompactedTransactions::default();
-        let (mut size_after, mut size_before) = (0, 0);
+        let mut size_before = 0;
+        let mut size_after = 0;
         for group in compaction.groups(&keys) {
             let segment = without_panic(|| compaction.rewrite(group, &keys, &mut transactions, &goes_on))?;
-            let operation = partition.directory().operation();
-            let replaced = partition.with_open_log(|log| log.replace_segments(&segment)).transpose();
-            drop(operation);
-            // The log must be reopened.
-            let replaced = replaced.map_err(halfway).inspect_err(|error| partition.fail(error))?;
-            let Some(removed) = replaced.flatten() else { return Ok(false) };
-            self.remove_files_later(partition.directory(), removed.0, partition.config().file_delete_delay_ms);
+            partition.replace_segments(&segment)?;
             let (after, before) = segment.sizes_bytes();
             size_after += after;
             size_before += before;
@@ -339,11 +333,26 @@ impl ReplicaManager {
             seconds = started.elapsed().as_secs_f32(),
             "compacted a log"
         );
-        Ok(true)
+        Ok(())
     }
 }
 
 impl Partition {
+    /// Puts a compacted segment in the place of those from which it was made. Blocks.
+    fn replace_segments(&self, compacted: &CompactedSegment) -> Result<(), CompactionError> {
+        let mut log = self.lock_log();
+        match log.remove(Removal::Compaction(compacted)) {
+            Ok(()) => Ok(()),
+            Err(RemovalError::Storage(error)) => Err(error.into()),
+            // The folder may belong to another partition by now. Otherwise, the next start removes the new files.
+            Err(_) if self.is_closed() => Err(CompactionError::Stopped),
+            Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => {
+                log.discard_compacted(compacted);
+                Err(CompactionError::Stopped)
+            }
+        }
+    }
+
     /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
     pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
         let (now_ms, stable_end) = (self.environment.clock.now_ms(), self.last_stable_offset());

@@ -139,7 +139,7 @@ async fn interrupt_move(changes: u64, loses_power: bool) -> bool {
     let manager = start(&environment, &FOLDERS, &metadata.0).await;
     let before = partition(&manager);
     // Such a log counts as compacted up to its start.
-    before.lock_log().restart_at(Offset(7), 0).unwrap();
+    super::restart_at(&before, 7);
     let mut acknowledged = fill(&before, 5).await;
     manager.write_all_checkpoints(before.directory());
     disk.fail_after(Some(changes));

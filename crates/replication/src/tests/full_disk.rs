@@ -101,9 +101,9 @@ async fn records_are_read_and_deleted_on_a_full_disk() {
     }
     partition.read(Offset(0), None, 1000, true).unwrap();
     assert_eq!(offloaded(&fixture, |partition| partition.delete_records(Some(Offset(1)))).await.unwrap(), Offset(1));
-    let removed = offloaded(&fixture, |partition| partition.delete_old_segments()).await;
+    offloaded(&fixture, |partition| partition.apply_retention()).await;
     assert_eq!(partition.reader().log_start_offset(), Offset(2), "there is no room to replace the last segment");
-    removed.0.iter().for_each(|path| fixture.disk.remove_file(path).unwrap());
+    tokio::time::sleep(Duration::from_millis(partition.config().file_delete_delay_ms.unsigned_abs() + 1000)).await;
     assert_eq!(append(partition, "e", RequiredAcks::All).await.unwrap().base_offset, Offset(3));
     assert_eq!(fixture.directory.failure(), None);
 }

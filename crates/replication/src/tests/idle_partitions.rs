@@ -98,7 +98,7 @@ async fn every_change_that_a_fetch_would_find_marks_the_partition() {
         ("another leader", |partition| follow(partition, 2)),
         ("a smaller ISR", |it| it.update_replicas(PartitionEpoch(2), &[BrokerId(1), BrokerId(2)], &[BrokerId(1)])),
         ("a fetch from outside the session", |partition| fetched(partition, 2, 0, None)),
-        ("a new log start", |partition| partition.lock_log().restart_at(Offset(7), 0).unwrap()),
+        ("a new log start", |partition| super::restart_at(partition, 7)),
         ("a deletion", |partition| partition.close(CloseReason::NotHosted)),
     ];
     for (name, change) in changes {
@@ -163,7 +163,7 @@ async fn lane_reports_what_happens_to_an_idle_partition() {
     answer.send(in_session(FetchResponse::default())).unwrap();
 
     let answer = become_idle(&mut requests).await;
-    partition.lock_log().raise_log_start_offset(Offset(1)).unwrap();
+    partition.remove_records(|| Some(crate::Removal::LeaderStart { start: Offset(1) })).unwrap();
     answer.send(in_session(FetchResponse::default())).unwrap();
     let (request, _) = next(&mut requests).await;
     assert_eq!(request.topics[0].partitions[0].log_start_offset, 1);

@@ -11,6 +11,7 @@ mod manager;
 mod producer_budget;
 mod record_deletion;
 mod refused_batches;
+mod removal;
 mod resync;
 mod storage;
 mod truncated_records;
@@ -156,6 +157,13 @@ pub(crate) async fn offloaded<T: Send + 'static>(
 ) -> T {
     let partition = Arc::clone(&fixture.partition);
     fixture.environment.offload.run(move || work(&partition)).await
+}
+
+/// Empties the log, whatever the role.
+pub(crate) fn restart_at(partition: &Partition, start: i64) {
+    let mut log = partition.lock_log();
+    log.restart_at(Offset(start), 0).unwrap();
+    log.fit_high_watermark();
 }
 
 pub(crate) fn end(partition: &Partition) -> Offset {

@@ -28,7 +28,8 @@ async fn ten_records() -> Fixture {
 }
 
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
-    partition.truncate_log(&mut partition.lock_log(), Offset(offset)).unwrap();
+    follow(partition, 1);
+    partition.truncate_as_follower(LeaderEpoch(1), || Offset(offset)).unwrap();
     assert_eq!(end(partition), Offset(offset));
 }
 
@@ -86,7 +87,7 @@ async fn expired_records_from_before_a_rebuild_are_kept_on_the_first_day_unless_
         advance(Duration::from_hours(hours)).await;
         fixture.directory.truncated().note_rebuild(LeaderEpoch(first_epoch));
         fixture.partition.delete_records(Some(Offset(3))).unwrap();
-        fixture.partition.delete_old_segments();
+        fixture.partition.apply_retention();
         assert_eq!(fixture.partition.reader().log_start_offset(), Offset(10));
         fixture.disk.power_loss();
         assert_eq!(kept(&fixture).concat(), expected, "{hours} hours after a rebuild at epoch {first_epoch}");
@@ -100,7 +101,7 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
         fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
         truncate(&fixture, 3);
         advance(Duration::from_secs(1)).await;
-        fixture.partition.delete_old_segments();
+        fixture.partition.apply_retention();
         let retention = TruncatedRetention { time_ms, size_bytes: None };
         fixture.directory.delete_truncated(&fixture.environment, retention, missing_bytes);
         assert_eq!(kept(&fixture), [left.collect::<Vec<u8>>()]);
@@ -112,7 +113,7 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
     let fixture = ten_records().await;
     fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
     truncate(&fixture, 3);
-    fixture.partition.delete_old_segments();
+    fixture.partition.apply_retention();
     for (capacity_percent, first) in [(120, 0), (105, 3), (105, 3)] {
         fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() * capacity_percent / 100));
         fixture.directory.delete_truncated(&fixture.environment, TruncatedRetention::default(), 0);
@@ -180,7 +181,7 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
         }
         let partition = manager.partitions().remove(0);
         append(&partition, "expired", RequiredAcks::Leader).await.unwrap();
-        partition.delete_old_segments();
+        partition.apply_retention();
         assert!(partition.directory().truncated_bytes() > 0);
     }
 }

@@ -58,7 +58,10 @@ async fn deleting_a_topic_leaves_only_the_others() {
     let (bucket, [deleted, kept]) = (SimulatedBucket::new(1), [1, 2].map(|id| TopicId(Uuid([id; 16]))));
     let keys = |topic| ["0/a/index", "0/manifest", "1/b/0.log"].map(|name| format!("c/f/topics/{topic}/{name}"));
     [keys(deleted), keys(kept)].concat().iter().for_each(|key| bucket.insert(key, Bytes::new()));
-    store_in(&bucket).delete_topic(deleted).await.unwrap();
+    store_in(&bucket)
+        .remove(BucketRemoval::deleted_topic(deleted, &dohle_metadata::Image::default()).unwrap())
+        .await
+        .unwrap();
     assert_eq!(bucket.keys(), keys(kept));
 }
 

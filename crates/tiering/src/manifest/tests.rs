@@ -3,14 +3,15 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::removal::{ManifestChange, change_manifest};
 
 fn log(start: i64, local_base: i64, end: i64, epochs: &[(i32, i64)]) -> LocalLog {
     let epochs = epochs.iter().map(|(epoch, start)| (LeaderEpoch(*epoch), Offset(*start))).collect();
     LocalLog { start: Offset(start), local_base: Offset(local_base), end: Offset(end), epochs }
 }
 
-fn elect(manifest: &mut Manifest, log: &LocalLog) -> Vec<(SegmentId, u32)> {
-    manifest.unlisted_by(|manifest| manifest.fit(log, log.epochs.last().unwrap().0))
+fn elect(manifest: &mut Manifest, log: &LocalLog) -> Vec<RemoteSegment> {
+    change_manifest(manifest, ManifestChange::Claim(log.epochs.last().unwrap().0), log).unwrap().segments
 }
 
 /// A record has one byte, and its offset is its time.
@@ -53,7 +54,8 @@ fn unclean_leader_deletes_nothing_and_the_former_one_gets_its_segments_back() {
 #[test]
 fn deletion_by_an_earlier_leader_holds_but_spares_the_records_of_an_unclean_one() {
     let mut manifest = uploaded();
-    assert_eq!(manifest.unlisted_by(|it| it.expire(Offset(22), Retention::default())).len(), 2);
+    let expiry = ManifestChange::Retention(Retention::default());
+    assert_eq!(change_manifest(&mut manifest, expiry, &log(22, 22, 35, &[(0, 0)])).unwrap().segments.len(), 2);
     let mut clean = manifest.clone();
     elect(&mut clean, &log(0, 10, 35, &[(0, 0), (1, 35)]));
     assert_eq!(clean.offsets, Offset(22)..Offset(30));
@@ -206,4 +208,22 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn segment_that_does_not_continue_the_manifest_is_refused() {
+    let mut manifest = uploaded();
+    let overlapping = manifest.segments[2].clone();
+    change_manifest(&mut manifest, ManifestChange::Upload(overlapping), &log(0, 0, 35, &[(0, 0)])).unwrap_err();
+    assert_eq!(manifest, uploaded());
+}
+
+#[test]
+fn only_segments_that_no_leader_can_list_again_may_be_deleted() {
+    let manifest = uploaded();
+    let listed = manifest.segments[0].id;
+    let unlisted = SegmentId { attempt: 1, ..listed };
+    let of_later_leader = SegmentId { leader_epoch: LeaderEpoch(1), ..listed };
+    let is_garbage = [listed, unlisted, of_later_leader].map(|segment| manifest.is_garbage(segment));
+    assert_eq!(is_garbage, [false, true, false]);
 }

@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use dohle_bucket::{BucketError, Version};
 use dohle_model::{LeaderEpoch, Offset};
+use dohle_replication::Removal;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ReplicaTask, wants_uploads};
+use super::{Backlog, ReplicaTask, wants_uploads};
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, Retention, SegmentId};
+use crate::removal::{BucketRemoval, ManifestChange, change_manifest};
 use crate::status::{RemoteCount, RemoteSummary};
 use crate::store::RemotePartition;
 
@@ -27,11 +29,24 @@ const DELETIONS_PER_ROUND: usize = 16;
 /// Each attempt with a damaged segment uploads its first part in vain.
 const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
 
+/// The manifest that a leader has written last.
+struct Claim {
+    version: Version,
+    summary: RemoteSummary,
+}
+
+/// An upload that could not read its segment.
+struct UnreadableSegment {
+    offset: Offset,
+    at: Instant,
+    error: TieringError,
+}
+
 /// What a task knows within one leader epoch.
 pub(super) struct Leadership {
     epoch: LeaderEpoch,
-    /// The manifest that it has written last. `None` at first, and after a write has failed.
-    claim: Option<(Version, RemoteSummary)>,
+    /// `None` at first, and after a write has failed.
+    claim: Option<Claim>,
     /// Whether tiering is off, and the manifest was found without segments.
     is_emptied: bool,
     /// Unlisted segments that may still have objects, with their sizes in bytes.
@@ -39,8 +54,7 @@ pub(super) struct Leadership {
     sweep_at: Instant,
     /// Until then, objects may appear that nobody lists.
     unsettled_until: Instant,
-    /// The next offset to upload, if it could not be read, with the time and the error.
-    unreadable: Option<(Offset, Instant, TieringError)>,
+    unreadable: Option<UnreadableSegment>,
 }
 
 impl Leadership {
@@ -55,7 +69,7 @@ impl Leadership {
     }
 
     fn summary(&self) -> Result<RemoteSummary, TieringError> {
-        Ok(self.claim.as_ref().ok_or(TieringError::Outdated)?.1.clone())
+        Ok(self.claim.as_ref().ok_or(TieringError::Outdated)?.summary.clone())
     }
 
     fn expect_unlisted_objects(&mut self) {
@@ -64,43 +78,72 @@ impl Leadership {
     }
 }
 
-/// Whether the bucket has records again that the manifest takes for deleted. They were uploaded after tiering was
-/// turned off and on, and an operator may have put back the manifest of that moment.
-async fn has_later_upload(remote: &RemotePartition, manifest: &Manifest, log: &LocalLog) -> Result<bool, TieringError> {
-    if !manifest.skipped(log).is_empty() {
-        for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
-            // The index follows the records, so an interrupted upload has none.
-            if remote.store.bucket().get(&remote.index_key(segment)).await?.is_some() {
-                return Ok(true);
-            }
+/// Finds a segment with records that the manifest takes for deleted. It was uploaded after tiering was turned off and
+/// on, and an operator may have put back the manifest of that moment.
+async fn find_later_upload(
+    remote: &RemotePartition,
+    manifest: &Manifest,
+    log: &LocalLog,
+) -> Result<Option<SegmentId>, TieringError> {
+    if manifest.skipped(log).is_empty() {
+        return Ok(None);
+    }
+    for segment in manifest.later_uploads(log, remote.stored_segments().await?) {
+        // The index follows the records, so an interrupted upload has none.
+        let index = remote.store.bucket().get(&remote.index_key(segment)).await?;
+        if index.is_some() {
+            return Ok(Some(segment));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 impl ReplicaTask {
-    /// Returns whether more work is waiting.
-    pub(super) async fn lead(&self, leadership: &mut Leadership) -> Result<bool, TieringError> {
+    pub(super) async fn lead(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
         self.note_log_end();
         if !self.replica.services.is_checked.load(Ordering::Acquire) {
             return Err(TieringError::NotReady);
         }
-        leadership.is_emptied &= !self.partition.config().remote_storage_enable;
-        if leadership.claim.is_none() && (leadership.is_emptied || !self.claim(leadership).await?) {
-            return Ok(false);
+        if self.partition.config().remote_storage_enable {
+            leadership.is_emptied = false;
+        }
+        if leadership.claim.is_none() && !leadership.is_emptied {
+            self.claim(leadership).await?;
+        }
+        if leadership.claim.is_none() {
+            return Ok(Backlog::None);
         }
         self.expire(leadership).await?;
+
+        // None of these steps holds up the others if it fails.
         let expired_end = self.locally_expired_end().await;
-        // Neither a failing upload nor a failing deletion holds up the other.
         let uploaded = self.upload_next(leadership).await;
-        if let (Ok(Some(expired_end)), Ok(summary)) = (&expired_end, leadership.summary()) {
-            let (end, epoch) = (summary.offsets.end.min(*expired_end), leadership.epoch);
-            self.delete_local(move |it| if it.leader_epoch() == Some(epoch) { end } else { Offset(0) }).await?;
+        if let Ok(Some(expired_end)) = expired_end {
+            self.delete_uploaded(leadership, expired_end).await?;
         }
         let deleted = self.delete_garbage(leadership).await;
         let sizes = leadership.garbage.values().map(|size_bytes| u64::from(*size_bytes));
         self.replica.progress.lock().delete_lag = (sizes.len(), sizes.sum());
-        Ok(uploaded? || deleted.and(expired_end).map(|_| !leadership.garbage.is_empty())?)
+
+        if uploaded? == Backlog::More {
+            return Ok(Backlog::More);
+        }
+        deleted?;
+        expired_end?;
+        Ok(if leadership.garbage.is_empty() { Backlog::None } else { Backlog::More })
+    }
+
+    /// Deletes the local segments before `expired_end` that the manifest lists.
+    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Offset) -> Result<(), TieringError> {
+        // After a write has failed, nobody knows what the manifest lists.
+        let Some(claim) = &leadership.claim else { return Ok(()) };
+        let end = claim.summary.offsets.end.min(expired_end);
+        let epoch = leadership.epoch;
+        self.remove_records(move |partition| {
+            let is_current = partition.leader_epoch() == Some(epoch);
+            is_current.then(|| Removal::Upload { end: end.min(partition.high_watermark()) })
+        })
+        .await
     }
 
     fn note_log_end(&self) {
@@ -115,17 +158,20 @@ impl ReplicaTask {
         Ok(log)
     }
 
-    /// Fits the manifest to this log, and so fences earlier leaders. Returns false if none exists, and none is wanted.
-    async fn claim(&self, leadership: &mut Leadership) -> Result<bool, TieringError> {
-        let (remote, _permit) = (self.replica.remote()?, self.replica.services.manifests.acquire().await);
+    /// Fits the manifest to this log, and so fences earlier leaders. Leaves no claim if there is no manifest, and none
+    /// is wanted.
+    async fn claim(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
+        let remote = self.replica.remote()?;
+        let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = remote.manifest().await?.unzip();
-        let (mut manifest, log) = (manifest.unwrap_or_default(), self.local_log(leadership)?);
+        let mut manifest = manifest.unwrap_or_default();
+        let log = self.local_log(leadership)?;
         if version.is_none() && log.start < log.local_base {
             return Err(TieringError::Missing(remote.manifest_key()));
         }
         if version.is_none() && !self.partition.config().remote_storage_enable {
             leadership.is_emptied = true;
-            return Ok(false);
+            return Ok(());
         }
         if manifest.generation > remote.store.claim().generation {
             return Err(TieringError::TakenOver);
@@ -133,11 +179,11 @@ impl ReplicaTask {
         if manifest.leader_epoch > leadership.epoch {
             return Err(TieringError::LaterLeader(manifest.leader_epoch));
         }
-        if has_later_upload(&remote, &manifest, &log).await? {
+        if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
-        let (former_end, epoch) = (manifest.offsets.end, leadership.epoch);
-        self.write(leadership, manifest, version, |manifest| manifest.fit(&log, epoch)).await?;
+        let former_end = manifest.offsets.end;
+        self.write(leadership, manifest, version, ManifestChange::Claim(leadership.epoch), &log).await?;
         let end = leadership.summary()?.offsets.end;
         if end < former_end {
             tracing::warn!(
@@ -147,12 +193,12 @@ impl ReplicaTask {
                 "set aside remote records that this leader does not have; they stay in the bucket until they expire"
             );
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The manifest that this leader has written last. The caller holds a permit for it.
     async fn claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
-        let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.0.clone();
+        let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.version.clone();
         let cached = self.replica.services.downloads.manifests.lock().get(self.replica.key);
         if let Some(cached) = cached.and_then(Result::ok).filter(|cached| cached.version == own) {
             return Ok((cached.manifest.clone(), own));
@@ -164,15 +210,11 @@ impl ReplicaTask {
         })
     }
 
-    async fn change(
-        &self,
-        leadership: &mut Leadership,
-        change: impl FnOnce(&mut Manifest, &LocalLog),
-    ) -> Result<(), TieringError> {
+    async fn change(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = self.claimed(leadership).await?;
         let log = self.local_log(leadership)?;
-        self.write(leadership, manifest, Some(version), |manifest| change(manifest, &log)).await
+        self.write(leadership, manifest, Some(version), change, &log).await
     }
 
     async fn write(
@@ -180,15 +222,17 @@ impl ReplicaTask {
         leadership: &mut Leadership,
         mut manifest: Manifest,
         former: Option<Version>,
-        change: impl FnOnce(&mut Manifest),
+        change: ManifestChange,
+        log: &LocalLog,
     ) -> Result<(), TieringError> {
-        let unlisted = manifest.unlisted_by(change);
+        let unlisted = change_manifest(&mut manifest, change, log)?;
         leadership.claim = None;
         let written = self.replica.remote()?.write_manifest(&mut manifest, former.as_ref()).await;
         let version = written.inspect_err(|_| leadership.expect_unlisted_objects())?;
+        unlisted.log(self.partition.topic_partition());
+        leadership.garbage.extend(unlisted.segments.iter().map(|segment| (segment.id, segment.stored_bytes)));
         let summary = manifest.summary();
-        leadership.garbage.extend(unlisted);
-        leadership.claim = Some((version.clone(), summary.clone()));
+        leadership.claim = Some(Claim { version: version.clone(), summary: summary.clone() });
         self.replica.publish(manifest, version);
         self.replica.progress.lock().remote = Some(summary);
         Ok(())
@@ -196,38 +240,48 @@ impl ReplicaTask {
 
     /// Applies the total retention, DeleteRecords and the end of tiering to the manifest and to the log start offset.
     async fn expire(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
-        let (config, reader, summary) = (self.partition.config(), self.partition.reader(), leadership.summary()?);
-        let epoch = Some(leadership.epoch);
+        let summary = leadership.summary()?;
         if self.partition.gives_up_remote_records() {
-            self.raise_start(reader.first_base_offset().max(summary.offsets.start), epoch).await?;
+            self.give_up_remote_records().await?;
+            self.follow_remote_start(summary.offsets.start, leadership.epoch).await?;
             if !leadership.is_emptied {
-                self.change(leadership, |manifest, log| manifest.clear(log.start)).await?;
+                self.change(leadership, ManifestChange::RemoteStorageDisabled).await?;
                 leadership.is_emptied = true;
             }
             return Ok(());
         }
-        let mut retention = Retention::default();
-        // A bucket does not fill up, so it can wait until an operator has checked the limits of a rebuilt quorum.
-        if config.cleanup_policy.delete && config.remote_storage_enable && !self.partition.may_have_stale_limits() {
-            let size_bytes = summary.size_bytes + reader.local_tail(summary.offsets.end).size_bytes;
-            retention.excess_bytes =
-                u64::try_from(config.retention_bytes).ok().and_then(|max| size_bytes.checked_sub(max));
-            retention.oldest_ms = (config.retention_ms >= 0).then(|| self.now_ms().saturating_sub(config.retention_ms));
+        let retention = self.total_retention(&summary);
+        let has_deleted_records = self.partition.reader().log_start_offset() > summary.offsets.start;
+        let has_expired_records = summary.first.is_some_and(|first| retention.expires(&first));
+        if has_deleted_records || has_expired_records {
+            self.change(leadership, ManifestChange::Retention(retention)).await?;
         }
-        if reader.log_start_offset() > summary.offsets.start || summary.first.is_some_and(|it| retention.expires(&it)) {
-            self.change(leadership, |manifest, log| manifest.expire(log.start, retention)).await?;
-        }
-        self.raise_start(leadership.summary()?.offsets.start, epoch).await
+        self.follow_remote_start(leadership.summary()?.offsets.start, leadership.epoch).await
     }
 
-    /// Uploads and lists one segment, if one is due. Returns whether it has.
-    async fn upload_next(&self, leadership: &mut Leadership) -> Result<bool, TieringError> {
-        let (config, reader, next) =
-            (self.partition.config(), self.partition.reader(), leadership.summary()?.offsets.end);
-        if !wants_uploads(&config) || next >= reader.log_end_offset() {
-            return Ok(false);
+    fn total_retention(&self, remote: &RemoteSummary) -> Retention {
+        let config = self.partition.config();
+        // A bucket does not fill up, so it can wait until an operator has checked the limits of a rebuilt quorum.
+        if !config.cleanup_policy.delete || !config.remote_storage_enable || self.partition.may_have_stale_limits() {
+            return Retention::default();
         }
-        if let Some((offset, at, error)) = &leadership.unreadable
+        let size_bytes = remote.size_bytes + self.partition.reader().local_tail(remote.offsets.end).size_bytes;
+        let size_max = u64::try_from(config.retention_bytes).ok();
+        Retention {
+            excess_bytes: size_max.and_then(|max| size_bytes.checked_sub(max)),
+            oldest_ms: (config.retention_ms >= 0).then(|| self.now_ms().saturating_sub(config.retention_ms)),
+        }
+    }
+
+    /// Uploads and lists one segment, if one is due. The next one may then be due, too.
+    async fn upload_next(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+        let config = self.partition.config();
+        let reader = self.partition.reader();
+        let next = leadership.summary()?.offsets.end;
+        if !wants_uploads(&config) || next >= reader.log_end_offset() {
+            return Ok(Backlog::None);
+        }
+        if let Some(UnreadableSegment { offset, at, error }) = &leadership.unreadable
             && *offset == next
             && at.elapsed() < UNREADABLE_PAUSE
         {
@@ -235,23 +289,23 @@ impl ReplicaTask {
         }
         self.roll_if_old(next).await?;
         let sealed = reader.sealed_segment(next).filter(|it| it.offsets.end <= self.partition.last_stable_offset());
-        let Some(sealed) = sealed else { return Ok(false) };
+        let Some(sealed) = sealed else { return Ok(Backlog::None) };
         let newest_ms = self.read(&sealed, |sealed| sealed.newest_ms()).await?;
         let following_bytes = reader.local_tail(sealed.offsets.end).size_bytes;
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
-            return Ok(false);
+            return Ok(Backlog::None);
         }
         let listed = match self.upload(&sealed, leadership.epoch, newest_ms).await {
-            Ok(segment) => self.change(leadership, |manifest, log| manifest.append(segment, log)).await,
+            Ok(segment) => self.change(leadership, ManifestChange::Upload(segment)).await,
             Err(error) => Err(error),
         };
         self.replica.count_attempt(RemoteCount::CopyRequests, RemoteCount::CopyErrors, &listed);
         if let Err(error) = &listed {
             leadership.expect_unlisted_objects();
-            leadership.unreadable =
-                matches!(error, TieringError::Local(_)).then(|| (next, Instant::now(), error.clone()));
+            let unreadable = UnreadableSegment { offset: next, at: Instant::now(), error: error.clone() };
+            leadership.unreadable = matches!(error, TieringError::Local(_)).then_some(unreadable);
         }
-        listed.map(|()| true)
+        listed.map(|()| Backlog::More)
     }
 
     /// Rolls the active segment once the record at `next` has waited there for half of the time that it may. The other
@@ -276,14 +330,26 @@ impl ReplicaTask {
         if leadership.summary()?.gap.is_none() && Instant::now() >= leadership.sweep_at {
             self.sweep(leadership).await?;
         }
+        if leadership.garbage.is_empty() {
+            return Ok(());
+        }
         let remote = &self.replica.remote()?;
-        let due: Vec<SegmentId> = leadership.garbage.keys().copied().take(DELETIONS_PER_ROUND).collect();
-        let delete = |segment: SegmentId| async move {
+        let permit = self.replica.services.manifests.acquire().await;
+        let (manifest, _) = self.claimed(leadership).await?;
+        // An operator may have put back a manifest that lists them.
+        for segment in manifest.listed() {
+            leadership.garbage.remove(&segment.id);
+        }
+        let due = leadership.garbage.keys().copied().take(DELETIONS_PER_ROUND);
+        let permitted = due.map(|segment| Ok((segment, BucketRemoval::unlisted_segment(remote, &manifest, segment)?)));
+        let permitted: Vec<_> = permitted.collect::<Result<_, TieringError>>()?;
+        drop((manifest, permit));
+        let delete = |(segment, removal): (SegmentId, BucketRemoval)| async move {
             let _permit = self.replica.services.deletions.acquire().await;
-            remote.delete_segment(segment).await.map(|()| segment)
+            remote.store.remove(removal).await.map(|()| segment)
         };
         let mut result = Ok(());
-        for deleted in join_all(due.into_iter().map(delete)).await {
+        for deleted in join_all(permitted.into_iter().map(delete)).await {
             self.replica.count_attempt(RemoteCount::DeleteRequests, RemoteCount::DeleteErrors, &deleted);
             match deleted {
                 Ok(segment) => drop(leadership.garbage.remove(&segment)),
@@ -295,7 +361,8 @@ impl ReplicaTask {
 
     /// Finds the segments that this leader or an earlier one has left unlisted. Nobody can list them any more.
     async fn sweep(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
-        let (_permit, began) = (self.replica.services.deletions.acquire().await, Instant::now());
+        let _permit = self.replica.services.deletions.acquire().await;
+        let began = Instant::now();
         let mut stored: BTreeSet<SegmentId> = self.replica.remote()?.stored_segments().await?.into_iter().collect();
         let _permit = self.replica.services.manifests.acquire().await;
         for segment in self.claimed(leadership).await?.0.listed() {

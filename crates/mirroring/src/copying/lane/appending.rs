@@ -87,7 +87,10 @@ impl LanePartition {
                 cursor.uncommitted.1 += size_bytes;
             }
         }
-        cursor.source_offsets = Some(Offset(answer.log_start_offset)..source_end);
+        // This log deletes records by that start, so one that no log can have does not count.
+        let source_start = Offset(answer.log_start_offset);
+        let source_start = if source_start <= source_end { source_start } else { Offset(0) };
+        cursor.source_offsets = Some(source_start..source_end);
         self.confirm(sent_at);
         Ok(())
     }

@@ -1,0 +1,88 @@
+//! The log of a partition while it is locked, and what happens when the lock is released.
+
+use std::ops::{Deref, DerefMut};
+
+use dohle_log::PartitionLog;
+use dohle_model::Offset;
+use parking_lot::MutexGuard;
+
+use super::Partition;
+use super::offsets::Movement;
+
+/// The log, locked by a caller other than an appender. Dropping this guard checks the order of the offsets, tells
+/// checkpoints and waiting requests what has moved, and writes the batches that appenders have queued meanwhile. The
+/// role must not be locked then.
+pub(crate) struct LockedLog<'a> {
+    partition: &'a Partition,
+    log: Option<MutexGuard<'a, PartitionLog>>,
+    /// When the lock was taken. Whatever moves the start is news for the partition's fetch sessions.
+    log_start_offset: Offset,
+    has_moved_high_watermark: bool,
+}
+
+impl<'a> LockedLog<'a> {
+    pub(super) fn new(partition: &'a Partition, log: MutexGuard<'a, PartitionLog>) -> Self {
+        let log_start_offset = partition.reader().log_start_offset();
+        Self { partition, log: Some(log), log_start_offset, has_moved_high_watermark: false }
+    }
+
+    pub(crate) fn partition(&self) -> &'a Partition {
+        self.partition
+    }
+
+    /// Advances the high watermark of a follower to its leader's, but not beyond the end of this log.
+    pub(crate) fn follow_high_watermark(&mut self, leaders: Offset) {
+        let committed_end = leaders.min(self.partition.reader().log_end_offset());
+        match self.partition.offsets.commit(committed_end) {
+            Ok(Movement::Moved) => self.has_moved_high_watermark = true,
+            Ok(Movement::Unmoved) => {}
+            Err(violation) => self.partition.fail_check(&violation),
+        }
+    }
+
+    /// Moves the high watermark into the bounds of the log, after these have changed.
+    pub(crate) fn fit_high_watermark(&mut self) {
+        if self.partition.offsets.is_outside_log() {
+            // Waits for a leader that is committing by the former bounds.
+            let _role = self.partition.role.write();
+            self.partition.offsets.fit_to_log();
+            self.has_moved_high_watermark = true;
+        }
+    }
+}
+
+impl Deref for LockedLog<'_> {
+    type Target = PartitionLog;
+
+    fn deref(&self) -> &PartitionLog {
+        self.log.as_ref().expect("held until it is dropped")
+    }
+}
+
+impl DerefMut for LockedLog<'_> {
+    fn deref_mut(&mut self) -> &mut PartitionLog {
+        self.log.as_mut().expect("held until it is dropped")
+    }
+}
+
+impl Drop for LockedLog<'_> {
+    fn drop(&mut self) {
+        let partition = self.partition;
+        // A change that has failed halfway has closed the partition.
+        if let Err(violation) = partition.offsets.check()
+            && !partition.is_closed()
+        {
+            partition.fail_check(&violation);
+        }
+        if partition.reader().log_start_offset() != self.log_start_offset {
+            partition.mark();
+        }
+        self.log = None;
+        if self.has_moved_high_watermark {
+            partition.directory().high_watermark_moved();
+            // Consumers may read from followers (KIP-392).
+            partition.wake_watchers();
+        }
+        partition.drain_appends_of_others();
+    }
+}

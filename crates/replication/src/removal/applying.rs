@@ -1,0 +1,208 @@
+//! Carries out a removal that the rules have permitted.
+
+use std::io;
+
+use dohle_log::{
+    CompactedSegment, KeptTruncation, LogState, PartitionLog, RemovedFiles, TruncationCause, TruncationKeeper,
+};
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_seams::RandomnessExt;
+use parking_lot::MutexGuard;
+
+use super::deleting::delete_files_later;
+use super::rules::Disposal;
+use super::{Removal, RemovalError, halfway};
+use crate::directories::disk_reserve::resume_bytes;
+use crate::partition::Partition;
+
+/// Ample room for the files of an empty log.
+const RESTART_BYTES: u64 = 64 * 1024;
+
+/// The folder that takes the records of one removal.
+struct SetAside<'a> {
+    cause: TruncationCause,
+    keeper: TruncationKeeper,
+    /// Keeps the limits for truncated records from deleting the folder while it is written.
+    _changing: MutexGuard<'a, ()>,
+}
+
+/// One removal from the log of a partition, which is locked.
+pub(super) struct Remover<'a> {
+    partition: &'a Partition,
+    now_ms: i64,
+    /// `None` if the records are deleted.
+    set_aside: Option<SetAside<'a>>,
+}
+
+impl<'a> Remover<'a> {
+    pub(super) fn new(partition: &'a Partition, disposal: Disposal) -> Self {
+        let now_ms = partition.environment.clock.now_ms();
+        let Disposal::SetAside(cause) = disposal else { return Self { partition, now_ms, set_aside: None } };
+        let directory = partition.directory();
+        let changing = directory.truncated().lock();
+        let random = partition.environment.randomness.below(u64::MAX);
+        let keeper = directory.log_directory().truncation_keeper(partition.topic_partition(), cause, now_ms, random);
+        Self { partition, now_ms, set_aside: Some(SetAside { cause, keeper, _changing: changing }) }
+    }
+
+    /// Returns what was set aside, also by a removal that has failed halfway.
+    pub(super) fn finish(self) -> Option<(TruncationCause, KeptTruncation)> {
+        let set_aside = self.set_aside?;
+        let kept = set_aside.keeper.kept().clone();
+        self.partition.directory().truncated().add(kept.kept_bytes);
+        Some((set_aside.cause, kept))
+    }
+
+    pub(super) fn apply(&mut self, log: &mut PartitionLog, removal: Removal<'_>) -> Result<(), RemovalError> {
+        let reader = self.partition.reader();
+        match removal {
+            Removal::Retention => {
+                let high_watermark = self.partition.high_watermark();
+                let removed = log.remove_old_segments(high_watermark, self.now_ms, self.keeper())?;
+                self.delete_later(removed);
+            }
+            Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
+            Removal::Compaction(compacted) => self.replace_segments(log, compacted)?,
+            Removal::DeleteRecords { start }
+            | Removal::RemoteRetention { start }
+            | Removal::LeaderStart { start }
+            | Removal::SourceStart { start } => log.raise_log_start_offset(start)?,
+            Removal::RemoteStorageDisabled => log.raise_log_start_offset(reader.first_base_offset())?,
+            Removal::NewLeaderStart { start } => self.give_up_segments(log, start).map_err(halfway)?,
+            Removal::Divergence { end } => {
+                self.truncate(log, end)?;
+                if end < reader.local_log_start_offset() {
+                    // The leader's log ends before the first segment of this one, as after the election of an empty
+                    // replica. A tiered log must not move its start past the remote records.
+                    self.restart(log, end.min(reader.log_start_offset()))?;
+                }
+            }
+            Removal::MirrorTruncation { end } => self.truncate(log, end)?,
+            Removal::MirrorRestart { start } => {
+                self.truncate(log, reader.local_log_start_offset())?;
+                self.restart(log, start)?;
+            }
+            Removal::BehindLeader { start } => {
+                self.check_room_for_restart(0)?;
+                self.give_up_all_segments(log).map_err(halfway)?;
+                self.restart(log, start)?;
+            }
+            Removal::BehindSource { start } => {
+                self.check_room_for_restart(0)?;
+                self.restart(log, start)?;
+            }
+            Removal::BehindBucket { state, aborting_in } => self.restart_after(log, state, aborting_in)?,
+            Removal::Resync(copy) => self.replace_log(log, *copy)?,
+        }
+        Ok(())
+    }
+
+    fn keeper(&mut self) -> Option<&mut TruncationKeeper> {
+        self.set_aside.as_mut().map(|set_aside| &mut set_aside.keeper)
+    }
+
+    /// The keeper of a removal whose records the rules always set aside.
+    fn required_keeper(&mut self) -> io::Result<&mut TruncationKeeper> {
+        self.keeper().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "these records must be set aside"))
+    }
+
+    fn delete_later(&self, removed: RemovedFiles) {
+        let partition = self.partition;
+        let delay_ms = partition.config().file_delete_delay_ms;
+        delete_files_later(&partition.environment, partition.directory(), removed, delay_ms);
+    }
+
+    fn replace_segments(&self, log: &mut PartitionLog, compacted: &CompactedSegment) -> Result<(), RemovalError> {
+        let Some(removed) = log.replace_segments(compacted).map_err(halfway)? else {
+            return Err(RemovalError::Outdated);
+        };
+        self.delete_later(removed);
+        Ok(())
+    }
+
+    /// The first offset that a follower keeps of what it gives up. Its own retention would delete the earlier ones.
+    fn first_kept_offset(&self, log: &PartitionLog) -> io::Result<Offset> {
+        let has_stale_limits = self.set_aside.as_ref().is_some_and(|it| it.cause == TruncationCause::Retention);
+        if has_stale_limits { Ok(self.partition.reader().log_start_offset()) } else { log.retained_start(self.now_ms) }
+    }
+
+    fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
+        let kept_from = self.first_kept_offset(log)?;
+        let removed = log.raise_start_and_keep(start, kept_from, self.required_keeper()?)?;
+        self.delete_later(removed);
+        Ok(())
+    }
+
+    /// Takes the files of the segments out of the log, which has to be restarted next.
+    fn give_up_all_segments(&mut self, log: &mut PartitionLog) -> io::Result<()> {
+        let kept_from = self.first_kept_offset(log)?;
+        log.keep_segments(kept_from, self.required_keeper()?)
+    }
+
+    fn truncate(&mut self, log: &mut PartitionLog, end: Offset) -> io::Result<()> {
+        let partition = self.partition;
+        if let Some(keeper) = self.keeper() {
+            keeper.allow_copy(room_for_copy(partition).map_err(halfway)?);
+        }
+        log.truncate_and_keep(end, self.keeper()).map_err(halfway)?;
+        partition.flushes.on_truncated(partition.reader().log_end_offset());
+        Ok(())
+    }
+
+    fn restart(&self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
+        log.restart_at(start, self.now_ms).map_err(halfway)?;
+        self.partition.flushes.on_truncated(Offset(0));
+        Ok(())
+    }
+
+    fn restart_after(
+        &mut self,
+        log: &mut PartitionLog,
+        state: &LogState,
+        aborting_in: Option<LeaderEpoch>,
+    ) -> io::Result<()> {
+        self.check_room_for_restart(state.producer_snapshot.len())?;
+        if let Some(keeper) = self.keeper() {
+            log.keep_segments(state.offset, keeper).map_err(halfway)?;
+        }
+        log.restart_after(state, aborting_in, self.now_ms).map_err(halfway)?;
+        self.partition.flushes.on_truncated(Offset(0));
+        Ok(())
+    }
+
+    fn replace_log(&mut self, log: &mut PartitionLog, copy: PartitionLog) -> io::Result<()> {
+        let partition = self.partition;
+        let now_ms = self.now_ms;
+        let log_directory = partition.directory().log_directory();
+        let keeper = self.required_keeper()?;
+        let old_folder = keeper.take_folder(&log_directory.partition_path(partition.topic_partition()))?;
+        log.replace_with(copy, &old_folder, partition.topic_id(), now_ms).map_err(halfway)?;
+        log_directory.sync_names().map_err(halfway)?;
+        partition.flushes.on_truncated(Offset(0));
+        if let Err(error) = keeper.keep_taken_folder() {
+            let topic_partition = partition.topic_partition();
+            let path = old_folder.display();
+            tracing::warn!(%topic_partition, %path, %error, "a replaced log may stay until you delete it");
+        }
+        Ok(())
+    }
+
+    /// A restart that runs out of space halfway takes the partition offline, so it waits for room like an append.
+    fn check_room_for_restart(&self, snapshot_bytes: usize) -> io::Result<()> {
+        let space = self.partition.environment.disk.space(self.partition.directory().path())?;
+        if space.usable_bytes < RESTART_BYTES + snapshot_bytes as u64 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+}
+
+/// The bytes that the copy of a truncated tail may take without keeping producers waiting.
+fn room_for_copy(partition: &Partition) -> io::Result<u64> {
+    let space = partition.environment.disk.space(partition.directory().path())?;
+    // Some file systems do not know their size.
+    if space.total_bytes == 0 {
+        return Ok(u64::MAX);
+    }
+    Ok(space.usable_bytes.saturating_sub(resume_bytes(space.total_bytes)))
+}

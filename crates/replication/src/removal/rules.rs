@@ -1,0 +1,217 @@
+//! What each reason permits, and whether its records are deleted or set aside. Nothing here has an effect.
+//!
+//! A replica that was away cannot tell whether an election was unclean, so every replica outside the ISR keeps what it
+//! truncates. One in the ISR loses only uncommitted records, and must not delay the failover by copying them.
+//!
+//! A follower also keeps a log that it gives up as a whole, and the segments below the start of a new leader's log. It
+//! cannot tell whether that leader has compacted or deleted records, or has lost them.
+//!
+//! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
+//! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
+
+use std::sync::Arc;
+
+use dohle_config::TopicConfig;
+use dohle_log::TruncationCause;
+use dohle_model::Offset;
+
+use super::Removal;
+use crate::leading::record_source::RecordSource;
+use crate::partition::offsets::Offsets;
+use crate::partition::{Partition, Role};
+
+/// What becomes of removed records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disposal {
+    Delete,
+    /// They stay in a folder beside the partition's, within the limits for truncated records.
+    SetAside(TruncationCause),
+}
+
+/// Why the gate refuses a removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    /// The role or the settings have changed since the caller decided.
+    Outdated,
+    Forbidden(ForbiddenRemoval),
+}
+
+/// A removal that its reason never permits. It comes from a defect, or from an offset that nobody has validated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a removal for {reason} at offset {offset} is refused, because {rule} ({offsets})")]
+pub struct ForbiddenRemoval {
+    reason: &'static str,
+    offset: Offset,
+    rule: &'static str,
+    offsets: Offsets,
+}
+
+/// The role of a replica, as far as the rules depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    Idle,
+    Restoring,
+    Leader,
+    MirrorLeader,
+    Follower,
+}
+
+/// What the rules know of a replica whose log is locked.
+#[derive(Clone, Debug)]
+pub(super) struct Replica {
+    standing: Standing,
+    /// Whether it follows, and was in the ISR when it began to.
+    was_in_sync: bool,
+    is_resyncing: bool,
+    offsets: Offsets,
+    /// The end of the records that have been compacted.
+    cleaned_end: Offset,
+    config: Arc<TopicConfig>,
+    was_tiered: bool,
+    has_stale_limits: bool,
+    gives_up_remote_records: bool,
+}
+
+impl Replica {
+    pub(super) fn of(partition: &Partition) -> Self {
+        let role = partition.role.read();
+        let standing = match &*role {
+            Role::Idle => Standing::Idle,
+            Role::Restoring(_) => Standing::Restoring,
+            Role::Leader(leader) if leader.source == RecordSource::Mirror => Standing::MirrorLeader,
+            Role::Leader(_) => Standing::Leader,
+            Role::Follower(_) => Standing::Follower,
+        };
+        let was_in_sync = role.follower().is_some_and(|follower| follower.followed.was_in_sync);
+        let is_resyncing = role.follower().is_some_and(|follower| follower.resync.is_some());
+        drop(role);
+        Self {
+            standing,
+            was_in_sync,
+            is_resyncing,
+            offsets: partition.offsets.current(),
+            cleaned_end: partition.reader().cleaned_end(),
+            config: partition.config(),
+            was_tiered: partition.reader().was_tiered(),
+            has_stale_limits: partition.may_have_stale_limits(),
+            gives_up_remote_records: partition.gives_up_remote_records(),
+        }
+    }
+
+    /// The disposal of records that a follower gives up because of its leader's start.
+    fn given_up(&self) -> Disposal {
+        // Stale limits may have moved the leader's start past records that only this replica has.
+        let cause = if self.has_stale_limits { TruncationCause::Retention } else { TruncationCause::Replacement };
+        Disposal::SetAside(cause)
+    }
+}
+
+/// Decides whether `replica` may carry out `removal`, and what becomes of the records.
+pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposal, Refusal> {
+    let Replica { standing, offsets, config, .. } = replica;
+    let is_leader = matches!(standing, Standing::Leader | Standing::MirrorLeader);
+    let is_follower = *standing == Standing::Follower;
+    let require = |holds: bool, offset: Offset, rule: &'static str| {
+        let forbidden = ForbiddenRemoval { reason: removal.reason(), offset, rule, offsets: *offsets };
+        if holds { Ok(()) } else { Err(Refusal::Forbidden(forbidden)) }
+    };
+    let only_committed = |end: Offset| require(end <= offsets.high_watermark, end, "it includes uncommitted records");
+    let only_forwards = |start: Offset| require(start >= offsets.log_end, start, "the log would end earlier");
+    let not_negative = |offset: Offset| require(offset >= Offset(0), offset, "no offset is negative");
+
+    match *removal {
+        // The log chooses the segments, and only those below the high watermark.
+        Removal::Retention if replica.has_stale_limits => Ok(Disposal::SetAside(TruncationCause::Retention)),
+        Removal::Retention => Ok(Disposal::Delete),
+        Removal::DeleteRecords { start } => {
+            still(*standing == Standing::Leader)?;
+            only_committed(start)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::Compaction(compacted) => {
+            still(config.cleanup_policy.compact)?;
+            still(!replica.is_resyncing)?;
+            // Otherwise the log was truncated while the segment was written.
+            still(compacted.offsets().end <= offsets.high_watermark)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::Upload { end } => {
+            still(replica.was_tiered)?;
+            still(config.remote_storage_enable && !config.remote_log_copy_disable)?;
+            only_committed(end)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::RemoteRetention { start } => {
+            still(is_leader)?;
+            only_committed(start)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::RemoteStorageDisabled => {
+            still(is_leader)?;
+            still(replica.gives_up_remote_records)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::LeaderStart { .. } => {
+            still(is_follower)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::NewLeaderStart { .. } => {
+            still(is_follower)?;
+            Ok(replica.given_up())
+        }
+        Removal::Divergence { end } => {
+            still(is_follower)?;
+            not_negative(end)?;
+            let removes_nothing = end >= offsets.log_end;
+            let is_known_as_uncommitted = replica.was_in_sync && end >= offsets.high_watermark;
+            if removes_nothing || is_known_as_uncommitted {
+                return Ok(Disposal::Delete);
+            }
+            Ok(Disposal::SetAside(TruncationCause::Divergence))
+        }
+        Removal::BehindLeader { start } => {
+            still(is_follower)?;
+            only_forwards(start)?;
+            Ok(replica.given_up())
+        }
+        Removal::BehindBucket { state, .. } => {
+            still(is_follower || *standing == Standing::Restoring)?;
+            require(state.is_valid(), state.offset, "the state before that offset is damaged")?;
+            // The bucket need not have the records from that offset on.
+            let has_later_records = offsets.log_end > state.offset.max(offsets.local_log_start);
+            Ok(if has_later_records { Disposal::SetAside(TruncationCause::Replacement) } else { Disposal::Delete })
+        }
+        Removal::Resync(ref copy) => {
+            still(is_follower)?;
+            only_forwards(copy.reader().log_end_offset())?;
+            Ok(Disposal::SetAside(TruncationCause::Replacement))
+        }
+        Removal::SourceStart { start } => {
+            still(*standing == Standing::MirrorLeader)?;
+            only_committed(start)?;
+            Ok(Disposal::Delete)
+        }
+        Removal::BehindSource { start } => {
+            still(*standing == Standing::MirrorLeader)?;
+            require(start > offsets.log_end, start, "it skips no offset")?;
+            Ok(Disposal::Delete)
+        }
+        Removal::MirrorTruncation { end } => {
+            // The high watermark goes back, so the former leadership must have ended.
+            still(*standing == Standing::Idle)?;
+            require(end >= offsets.local_log_start, end, "the records there are not on this disk")?;
+            require(end >= replica.cleaned_end, end, "the records there have replaced earlier ones")?;
+            Ok(Disposal::SetAside(TruncationCause::Divergence))
+        }
+        Removal::MirrorRestart { start } => {
+            still(*standing == Standing::Idle)?;
+            not_negative(start)?;
+            Ok(Disposal::SetAside(TruncationCause::Divergence))
+        }
+    }
+}
+
+/// Requires a condition that held when the caller decided, and may have ended without anybody's fault.
+fn still(holds: bool) -> Result<(), Refusal> {
+    if holds { Ok(()) } else { Err(Refusal::Outdated) }
+}

@@ -1,0 +1,169 @@
+//! The gate refuses what a reason does not permit, and a violation costs only its partition's service.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use dohle_config::TopicConfig;
+use dohle_log::LogState;
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::messages::fetch_response::PartitionData;
+use dohle_seams::Disk;
+
+use super::fetching::{LEADER, config, fetchers, next, response};
+use super::leadership::{copied, follow};
+use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
+use super::{Fixture, append, end, fetched, fixture, lead};
+use crate::leading::append_queue::RequiredAcks;
+use crate::removal::{Removal, RemovalError};
+
+/// A leader with ten records in four segments, of which six are committed.
+async fn leader() -> Fixture {
+    let fixture = fixture(TopicConfig { segment_bytes: 250, retention_ms: -1, ..TopicConfig::default() });
+    lead(&fixture.partition, &[1, 2], &[1, 2], 1);
+    for number in 0..10 {
+        append(&fixture.partition, &format!("record-{number}"), RequiredAcks::Leader).await.unwrap();
+    }
+    fetched(&fixture.partition, 2, 6, None);
+    assert_eq!(fixture.partition.high_watermark(), Offset(6));
+    fixture
+}
+
+async fn follower() -> Fixture {
+    let fixture = leader().await;
+    follow(&fixture.partition, 2);
+    fixture
+}
+
+fn segments(Fixture { disk, .. }: &Fixture) -> BTreeMap<String, Vec<u8>> {
+    let folder = Path::new("/data/orders-0");
+    let names = disk.list(folder).unwrap().into_iter().map(|entry| entry.name).filter(|name| name.ends_with(".log"));
+    names.map(|name| (name.clone(), disk.read_to_end(&folder.join(name)).unwrap())).collect()
+}
+
+fn state(log_start_offset: i64, offset: i64) -> LogState {
+    LogState {
+        log_start_offset: Offset(log_start_offset),
+        offset: Offset(offset),
+        epochs: vec![(LeaderEpoch(1), Offset(0))],
+        producer_snapshot: Bytes::new(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
+    let disordered = state(30, 20);
+    let cases = [
+        (leader().await, Removal::DeleteRecords { start: Offset(7) }),
+        (leader().await, Removal::RemoteRetention { start: Offset(7) }),
+        (follower().await, Removal::Divergence { end: Offset(-1) }),
+        (follower().await, Removal::BehindLeader { start: Offset(9) }),
+        (follower().await, Removal::BehindBucket { state: &disordered, aborting_in: None }),
+    ];
+    for (fixture, removal) in cases {
+        let (partition, reason) = (&fixture.partition, removal.reason());
+        let before = (segments(&fixture), partition.offsets.current());
+        let result = partition.lock_log().remove(removal);
+        assert!(matches!(result, Err(RemovalError::Forbidden(_))), "{reason}: {result:?}");
+        assert!(partition.is_closed() && fixture.directory.failure().is_none(), "{reason}");
+        partition.apply_retention();
+        assert_eq!((segments(&fixture), partition.offsets.current()), before, "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_for_another_role_or_other_settings_does_nothing() {
+    let cases = [
+        (leader().await, Removal::Divergence { end: Offset(0) }),
+        (leader().await, Removal::LeaderStart { start: Offset(3) }),
+        (leader().await, Removal::BehindSource { start: Offset(20) }),
+        (leader().await, Removal::MirrorRestart { start: Offset(0) }),
+        (leader().await, Removal::Upload { end: Offset(6) }),
+        (leader().await, Removal::RemoteStorageDisabled),
+        (follower().await, Removal::DeleteRecords { start: Offset(3) }),
+        (follower().await, Removal::SourceStart { start: Offset(3) }),
+    ];
+    for (fixture, removal) in cases {
+        let (partition, reason) = (&fixture.partition, removal.reason());
+        let before = (segments(&fixture), partition.offsets.current());
+        let result = partition.lock_log().remove(removal);
+        assert!(matches!(result, Err(RemovalError::Outdated)) && !partition.is_closed(), "{reason}: {result:?}");
+        assert_eq!((segments(&fixture), partition.offsets.current()), before, "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn high_watermark_stays_within_the_log_after_each_removal() {
+    let remote = state(0, 20);
+    let cases = [
+        (Removal::Divergence { end: Offset(4) }, 4),
+        (Removal::Divergence { end: Offset(8) }, 6),
+        (Removal::LeaderStart { start: Offset(8) }, 8),
+        (Removal::NewLeaderStart { start: Offset(7) }, 7),
+        (Removal::BehindLeader { start: Offset(15) }, 15),
+        (Removal::BehindBucket { state: &remote, aborting_in: None }, 20),
+    ];
+    for (removal, expected) in cases {
+        let (fixture, reason) = (follower().await, removal.reason());
+        fixture.directory.take_high_watermarks_moved();
+        fixture.partition.lock_log().remove(removal).unwrap();
+        assert_eq!(fixture.partition.high_watermark(), Offset(expected), "{reason}");
+        assert_eq!(fixture.directory.take_high_watermarks_moved(), expected != 6, "{reason}");
+        assert!(!fixture.partition.is_closed(), "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_beyond_those_in_the_bucket_are_set_aside() {
+    for (offset, is_kept) in [(10, false), (6, true)] {
+        let fixture = follower().await;
+        fixture.partition.follow_after(LeaderEpoch(2), &state(0, offset)).unwrap();
+        assert_eq!((end(&fixture.partition), fixture.directory.truncated_bytes() > 0), (Offset(offset), is_kept));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_that_disorders_the_offsets_fails_its_partition_when_the_log_is_unlocked() {
+    let fixture = leader().await;
+    fixture.partition.lock_log().truncate_to(Offset(3)).unwrap();
+    let error = fixture.partition.check_leadership(None).unwrap_err().to_string();
+    assert!(error.contains("high watermark 6, log end 3"), "{error}");
+    assert_eq!(fixture.directory.failure(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_removes_nothing_for_offsets_that_no_leader_can_have() {
+    let changes: [fn(&mut PartitionData); 2] = [
+        |answer| (answer.log_start_offset, answer.high_watermark) = (3, 1),
+        |answer| (answer.diverging_epoch.epoch, answer.diverging_epoch.end_offset) = (1, -1),
+    ];
+    for change in changes {
+        let fixture = fixture(config());
+        let (partition, (fetchers, mut requests)) = (&fixture.partition, fetchers(&fixture));
+        follow(partition, 1);
+        fetchers.assign(partition, Some(LEADER));
+        for offset in 0..3 {
+            next(&mut requests).await.1.send(response(partition, Some(copied(offset, 1, "a")))).unwrap();
+        }
+        let mut wrong = response(partition, None);
+        change(&mut wrong.responses[0].partitions[0]);
+        next(&mut requests).await.1.send(wrong).unwrap();
+        let (request, _) = next(&mut requests).await;
+        let asked = &request.topics[0].partitions[0];
+        assert_eq!((asked.log_start_offset, asked.fetch_offset), (0, 3));
+    }
+}
+
+/// On a disk that ignores case, one name can lead to the folder of another topic.
+#[tokio::test(start_paused = true)]
+async fn deleted_topic_does_not_take_the_folder_of_another_one() {
+    let (disk, environment) = new_world(&["/a"]);
+    let mut metadata = Metadata::default();
+    let manager = start(&environment, &["/a"], &metadata.0).await;
+    manager.apply(&metadata.change(&[topic("gone", 1, 1), topic("kept", 2, 1)].concat()), || ()).await;
+    let signature = disk.read_to_end(Path::new("/a/kept-0/partition.metadata")).unwrap();
+    disk.replace_file(Path::new("/a/gone-0/partition.metadata"), &signature).unwrap();
+    manager.apply(&metadata.change(&[remove(1)]), || ()).await;
+    assert_eq!(folders_in(&disk, "/a"), ["gone-0", "kept-0"]);
+    assert_eq!(manager.directories()[0].failure(), None);
+}

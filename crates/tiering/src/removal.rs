@@ -1,0 +1,205 @@
+//! The gate through which records leave the bucket. `docs/architecture.md` has the table of its reasons.
+//!
+//! They go in two steps. A [`ManifestChange`] unlists segments, as far as its reason permits. Once that manifest is
+//! written, a [`BucketRemoval`] deletes their objects. No other module deletes an object, apart from the bucket's
+//! check. `integration-tests/tests/architecture.rs` checks that.
+
+use std::collections::HashSet;
+
+use dohle_metadata::Image;
+use dohle_model::{LeaderEpoch, TopicId, TopicPartition};
+use futures_util::{StreamExt, stream};
+
+use crate::error::TieringError;
+use crate::manifest::{LocalLog, Manifest, RemoteSegment, Retention, SegmentId};
+use crate::store::{RemotePartition, Store};
+
+/// The number of a deleted topic's segments that are deleted at a time.
+const DELETIONS_MAX: usize = 4;
+
+/// Why a leader changes the manifest of its partition.
+#[derive(Debug)]
+pub(crate) enum ManifestChange {
+    /// It begins to lead in this epoch. Segments that its log does not share are set aside, and stay listed.
+    Claim(LeaderEpoch),
+    /// It has uploaded the next segment.
+    Upload(RemoteSegment),
+    /// Segments are beyond the total retention, or before the log start offset.
+    Retention(Retention),
+    /// The topic's settings give up all remote records.
+    RemoteStorageDisabled,
+}
+
+impl ManifestChange {
+    /// The word for it in the node's log and in the manual.
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::Claim(_) => "new-leader",
+            Self::Upload(_) => "upload",
+            Self::Retention(_) => "remote-retention",
+            Self::RemoteStorageDisabled => "remote-storage-disabled",
+        }
+    }
+
+    /// Whether it may unlist `segment`, given the manifest after the change.
+    fn may_unlist(&self, segment: &RemoteSegment, changed: &Manifest) -> bool {
+        let is_before_start = segment.offsets.end <= changed.offsets.start;
+        match self {
+            Self::Upload(_) => false,
+            Self::Claim(_) => is_before_start,
+            // Segments that were set aside lie beside the log, and expire by their age.
+            Self::Retention(retention) => is_before_start || retention.is_old(segment),
+            Self::RemoteStorageDisabled => true,
+        }
+    }
+}
+
+/// The segments that a change has taken out of a manifest.
+#[derive(Debug)]
+pub(crate) struct UnlistedSegments {
+    reason: &'static str,
+    /// One may appear twice, if an unclean election has divided it.
+    pub(crate) segments: Vec<RemoteSegment>,
+}
+
+impl UnlistedSegments {
+    /// Logs them. To be called once the manifest is written.
+    pub(crate) fn log(&self, topic_partition: &TopicPartition) {
+        let Some(start) = self.segments.iter().map(|segment| segment.offsets.start).min() else { return };
+        let end = self.segments.iter().map(|segment| segment.offsets.end).max().unwrap_or(start);
+        tracing::info!(
+            %topic_partition,
+            reason = %self.reason,
+            first_offset = start.0,
+            last_offset = end.0 - 1,
+            size_bytes = self.segments.iter().map(|segment| u64::from(segment.stored_bytes)).sum::<u64>(),
+            "removed records from the bucket"
+        );
+    }
+}
+
+/// Applies `change` to the manifest of a leader with this `log`.
+///
+/// # Errors
+/// If its reason does not permit the result. The manifest must not be written then.
+pub(crate) fn change_manifest(
+    manifest: &mut Manifest,
+    change: ManifestChange,
+    log: &LocalLog,
+) -> Result<UnlistedSegments, TieringError> {
+    let reason = change.reason();
+    let mut segments: Vec<RemoteSegment> = manifest.listed().cloned().collect();
+    match &change {
+        ManifestChange::Claim(epoch) => manifest.fit(log, *epoch),
+        ManifestChange::Upload(segment) if segment.offsets.start != manifest.offsets.end => {
+            let end = manifest.offsets.end;
+            return Err(TieringError::Forbidden(format!("{} does not continue the manifest at {end}", segment.id)));
+        }
+        ManifestChange::Upload(segment) => manifest.append(segment.clone(), log),
+        ManifestChange::Retention(retention) => manifest.expire(log.start, *retention),
+        ManifestChange::RemoteStorageDisabled => manifest.clear(log.start),
+    }
+    let still_listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
+    segments.retain(|segment| !still_listed.contains(&segment.id));
+    if let Some(segment) = segments.iter().find(|segment| !change.may_unlist(segment, manifest)) {
+        return Err(TieringError::Forbidden(format!("a change for {reason} would unlist {}", segment.id)));
+    }
+    Ok(UnlistedSegments { reason, segments })
+}
+
+/// The permission to delete objects. Each constructor checks what its reason requires.
+#[derive(Debug)]
+pub struct BucketRemoval(Objects);
+
+#[derive(Debug)]
+enum Objects {
+    /// The key of a segment's folder.
+    UnlistedSegment(String),
+    DeletedTopic(TopicId),
+    /// The key of the object.
+    OldBackup(String),
+    /// The key of the folder.
+    Probes(String),
+}
+
+impl BucketRemoval {
+    /// The objects of a segment, given the manifest that the leader has written last.
+    pub(crate) fn unlisted_segment(
+        partition: &RemotePartition,
+        manifest: &Manifest,
+        segment: SegmentId,
+    ) -> Result<Self, TieringError> {
+        if !manifest.is_garbage(segment) {
+            return Err(TieringError::Forbidden(format!("a manifest lists {segment}, or may still do so")));
+        }
+        Ok(Self(Objects::UnlistedSegment(partition.segment_folder(segment))))
+    }
+
+    /// All objects of a topic whose deletion a backup of the metadata has recorded. `None` if `image` has the topic.
+    #[must_use]
+    pub fn deleted_topic(topic: TopicId, image: &Image) -> Option<Self> {
+        image.topic_by_id(topic).is_none().then_some(Self(Objects::DeletedTopic(topic)))
+    }
+
+    /// The kept copy of a backup, which has long had a successor. It has no records.
+    pub(crate) fn old_backup(key: String) -> Self {
+        Self(Objects::OldBackup(key))
+    }
+
+    /// What the checks of the bucket have left in a node's folder of probes. It has no records.
+    pub(crate) fn probes(folder: String) -> Self {
+        Self(Objects::Probes(folder))
+    }
+}
+
+impl Store {
+    /// Deletes objects.
+    ///
+    /// # Errors
+    /// If this cluster does not own the bucket, or some of the objects may be left.
+    pub async fn remove(&self, removal: BucketRemoval) -> Result<(), TieringError> {
+        match removal.0 {
+            Objects::UnlistedSegment(folder) => {
+                self.delete_objects_in(&folder).await?;
+                tracing::debug!(reason = %"unlisted-segment", folder, "deleted a segment from the bucket");
+            }
+            Objects::DeletedTopic(topic_id) => {
+                self.delete_topic(topic_id).await?;
+                tracing::info!(reason = %"deleted-topic", %topic_id, "removed a deleted topic from the bucket");
+            }
+            Objects::OldBackup(key) => {
+                self.writable().await?.delete(std::slice::from_ref(&key)).await?;
+                tracing::info!(key, "deleted an old copy of a backup");
+            }
+            Objects::Probes(folder) => self.delete_objects_in(&folder).await?,
+        }
+        Ok(())
+    }
+
+    async fn delete_topic(&self, topic: TopicId) -> Result<(), TieringError> {
+        let folder = self.key(&format!("{}/{topic}", Self::TOPICS));
+        let mut result = Ok(());
+        for partition in self.bucket().list(&folder).await?.folders {
+            let partition = &format!("{folder}/{partition}");
+            // The manifest goes first, so that it never lists what is gone.
+            self.delete_objects_in(partition).await?;
+            let segments = stream::iter(self.bucket().list(partition).await?.folders);
+            let delete = |name: String| async move { self.delete_objects_in(&format!("{partition}/{name}")).await };
+            let mut deletions = segments.map(delete).buffered(DELETIONS_MAX);
+            while let Some(deleted) = deletions.next().await {
+                result = result.and(deleted);
+            }
+        }
+        result
+    }
+
+    /// Deletes the objects in the folder with this key, but not those in its folders.
+    async fn delete_objects_in(&self, folder: &str) -> Result<(), TieringError> {
+        let objects = self.bucket().list(folder).await?.objects;
+        let keys: Vec<String> = objects.iter().map(|name| format!("{folder}/{name}")).collect();
+        if !keys.is_empty() {
+            self.writable().await?.delete(&keys).await?;
+        }
+        Ok(())
+    }
+}
