@@ -9,13 +9,13 @@ mod task;
 mod topic_reader;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::{BrokerId, LeaderEpoch, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::MetadataResponse;
 use dohle_protocol::messages::metadata_response::MetadataResponsePartition;
+use dohle_seams::Backoff;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -139,7 +139,7 @@ pub struct Fetcher {
     /// The next request for metadata, with the time at which it is sent. It outlives a cancelled call of `next`.
     lookup: Option<(Instant, BoxFuture<'static, Result<MetadataResponse, ClientError>>)>,
     last_lookup: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Fetcher {
@@ -149,9 +149,11 @@ impl Fetcher {
     /// If one is invalid.
     pub fn new(cluster: Cluster, properties: &Properties) -> Result<Self, PropertyError> {
         let (sender, events) = mpsc::channel(EVENTS_AHEAD);
+        let settings = Settings::of(properties)?;
         Ok(Self {
             cluster,
-            settings: Settings::of(properties)?,
+            backoff: Backoff::new(settings.backoff, settings.backoff_max),
+            settings,
             partitions: BTreeMap::new(),
             tasks: BTreeMap::new(),
             tasks_started: 0,
@@ -159,7 +161,6 @@ impl Fetcher {
             events,
             lookup: None,
             last_lookup: Instant::now(),
-            backoff: Duration::ZERO,
         })
     }
 
@@ -264,12 +265,15 @@ impl Fetcher {
 
     /// Plans a lookup. The pause before it doubles as long as one follows the other.
     fn look_up_soon(&mut self) {
-        let Settings { backoff, backoff_max, .. } = self.settings;
+        let backoff_max = self.settings.backoff_max;
         let now = Instant::now();
         if self.lookup.as_ref().is_none_or(|(planned, _)| *planned > now + backoff_max) {
             let is_repeated = self.last_lookup.elapsed() < backoff_max;
-            self.backoff = if is_repeated { (self.backoff * 2).max(backoff) } else { backoff }.min(backoff_max);
-            self.look_up_at(now + self.backoff);
+            if !is_repeated {
+                self.backoff.reset();
+            }
+            let pause = self.backoff.next_pause();
+            self.look_up_at(now + pause);
         }
     }
 
@@ -291,7 +295,7 @@ impl Fetcher {
         let unread: Vec<&PartitionName> = self.partitions.keys().filter(|partition| !is_read(*partition)).collect();
         if let Some((topic, index)) = unread.first() {
             // An election is over before the pauses have grown so long.
-            if self.backoff >= self.settings.backoff_max {
+            if self.backoff.has_reached_max() {
                 let others = if unread.len() > 1 { format!(" and {} more", unread.len() - 1) } else { String::new() };
                 self.cluster.warn_once(format!("Waiting for a leader of partition {topic}-{index}{others}"));
             }
@@ -408,7 +412,7 @@ impl Fetcher {
                 (code, ..) if code == Some(ErrorCode::CorruptMessage) || !error.is_transient() => {
                     return Err(error.into());
                 }
-                _ if self.backoff >= self.settings.backoff_max => {
+                _ if self.backoff.has_reached_max() => {
                     self.cluster.warn_once(format!("Partition {topic}-{index} cannot be read yet: {error}"));
                 }
                 _ => {}
@@ -420,6 +424,8 @@ impl Fetcher {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn metadata(leader_id: i32, leader_epoch: i32, isr: &[i32]) -> MetadataResponsePartition {

@@ -14,7 +14,6 @@ mod tests;
 mod transaction;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, Uuid};
@@ -22,8 +21,8 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::record_batch::BatchHeader;
-use dohle_seams::RandomnessExt;
 use dohle_seams::live::LiveRandomness;
+use dohle_seams::{Backoff, RandomnessExt};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -107,7 +106,7 @@ pub struct Producer {
     refreshed: Instant,
     /// When the next one begins because a leader is missing, and the pause before it.
     retry_due: Option<Instant>,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Producer {
@@ -116,11 +115,14 @@ impl Producer {
     /// # Errors
     /// If a property is invalid or not supported.
     pub fn new(properties: &Properties, client_id: &str, topic: &str, report: fn(&str)) -> Result<Self, PropertyError> {
+        let cluster = Cluster::of_kind(ClientKind::Producer, properties, client_id, report)?;
+        let settings = Settings::of(properties, report)?;
+        let backoff = Backoff::new(settings.backoff, settings.backoff_max);
         Ok(Self {
-            cluster: Cluster::of_kind(ClientKind::Producer, properties, client_id, report)?,
+            cluster,
             topic: topic.to_owned(),
             topic_id: Uuid::ZERO,
-            settings: Settings::of(properties, report)?,
+            settings,
             producer: None,
             transactional_id: properties.get("transactional.id").map(str::to_owned),
             channels: BTreeMap::new(),
@@ -132,7 +134,7 @@ impl Producer {
             lookup: None,
             refreshed: Instant::now(),
             retry_due: None,
-            backoff: Duration::ZERO,
+            backoff,
         })
     }
 

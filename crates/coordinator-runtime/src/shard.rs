@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
-use dohle_seams::WallClock;
+use dohle_seams::{Backoff, WallClock};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -178,7 +178,7 @@ pub(crate) async fn run<C: Coordinator>(
     }
     let options = Arc::new(options);
     let (topic, led) = (&options.topic, options.led);
-    let mut pause = RELOAD_PAUSE_MIN;
+    let mut backoff = Backoff::new(RELOAD_PAUSE_MIN, RELOAD_PAUSE_MAX);
     loop {
         let loaded = tokio::select! {
             biased;
@@ -196,7 +196,7 @@ pub(crate) async fn run<C: Coordinator>(
                     StopReason::Stopped => return,
                     StopReason::Outdated => status.set(ShardStatus::LOADING),
                 }
-                pause = RELOAD_PAUSE_MIN;
+                backoff.reset();
             }
             Err(error) => {
                 status.set(ShardStatus::FAILED);
@@ -210,9 +210,8 @@ pub(crate) async fn run<C: Coordinator>(
         tokio::select! {
             biased;
             _ = &mut stop => return,
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(backoff.next_pause()) => {}
         }
-        pause = (pause * 2).min(RELOAD_PAUSE_MAX);
         status.set(ShardStatus::LOADING);
     }
 }

@@ -1,6 +1,9 @@
 //! Remembers the keys that a KDC has rejected, because realms lock an account after a few wrong ones.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dohle_seams::Backoff;
 
 use crate::PROTOCOL_ERRORS;
 use crate::library::GssError;
@@ -9,7 +12,7 @@ use crate::library::GssError;
 /// to prove it.
 const WRONG_KEY: [i32; 3] = [PROTOCOL_ERRORS + 24, PROTOCOL_ERRORS + 31, PROTOCOL_ERRORS + 210];
 /// Active Directory usually forgets wrong keys after half an hour at most. Other realms never do, so pauses double.
-const FIRST_PAUSE_MS: i64 = 3_600_000;
+const BACKOFF: Backoff = Backoff::new(Duration::from_hours(1), Duration::MAX);
 
 /// The last rejection of each set of keys, by its fingerprint. Times are those of the wall clock in milliseconds.
 #[derive(Debug)]
@@ -19,7 +22,7 @@ pub(crate) struct Rejections(BTreeMap<u64, Rejection>);
 struct Rejection {
     error: GssError,
     at: i64,
-    pause_ms: i64,
+    backoff: Backoff,
 }
 
 impl Rejections {
@@ -32,20 +35,23 @@ impl Rejections {
         now: i64,
         login: impl FnOnce() -> Result<T, GssError>,
     ) -> Result<T, GssError> {
-        let pause_ms = match self.0.get(&fingerprint) {
-            Some(last) if now - last.at < last.pause_ms => return Err(last.error.clone()),
-            Some(last) => last.pause_ms.saturating_mul(2),
-            None => FIRST_PAUSE_MS,
-        };
+        let mut backoff = BACKOFF;
+        if let Some(last) = self.0.get(&fingerprint) {
+            let elapsed = Duration::from_millis(u64::try_from(now - last.at).unwrap_or(0));
+            if elapsed < last.backoff.current_pause() {
+                return Err(last.error.clone());
+            }
+            backoff = last.backoff;
+        }
         match login() {
             Err(GssError { code, message }) if WRONG_KEY.contains(&code) => {
-                let minutes = pause_ms / 60_000;
+                let minutes = backoff.next_pause().as_secs() / 60;
                 let message = format!(
                     "{message}. To lock no account, this key is not tried again for {minutes} minutes; a new key in the \
                      keytab is tried at once"
                 );
                 let error = GssError { code, message };
-                self.0.insert(fingerprint, Rejection { error: error.clone(), at: now, pause_ms });
+                self.0.insert(fingerprint, Rejection { error: error.clone(), at: now, backoff });
                 Err(error)
             }
             result => result.inspect(|_| drop(self.0.remove(&fingerprint))),
@@ -57,7 +63,7 @@ impl Rejections {
 mod tests {
     use super::*;
 
-    const HOUR: i64 = FIRST_PAUSE_MS;
+    const HOUR: i64 = 3_600_000;
     const UNREACHABLE: i32 = PROTOCOL_ERRORS + 156;
 
     /// Whether a KDC that answers with this code, or with a ticket for 0, is asked.

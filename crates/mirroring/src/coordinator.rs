@@ -20,6 +20,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::mirrors::MirrorSeverity;
+use dohle_seams::Backoff;
 use futures_util::future::join4;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -71,21 +72,19 @@ impl Coordinator {
     }
 
     async fn copy_metadata(&self) {
-        let (interval, mut retry_pause) = (self.source.config().metadata_refresh_interval, POLL_INTERVAL);
+        let interval = self.source.config().metadata_refresh_interval;
+        let mut backoff = Backoff::new(2 * POLL_INTERVAL, interval);
         loop {
             self.until_copying().await;
             let is_error = |finding: &DescribedFinding| finding.severity == MirrorSeverity::Error.code();
             let pause = match self.copy_metadata_once().await {
                 Ok(findings) if !findings.iter().any(is_error) => {
-                    retry_pause = POLL_INTERVAL;
+                    backoff.reset();
                     interval
                 }
-                outcome => {
-                    // An error in a finding often lasts, and a round that finds it has read all settings and ACLs.
-                    let pause_max = if outcome.is_ok() { interval } else { interval.min(RETRY_INTERVAL) };
-                    retry_pause = retry_pause.saturating_mul(2).min(pause_max);
-                    retry_pause
-                }
+                // An error in a finding often lasts, and a round that finds it has read all settings and ACLs.
+                Ok(_) => backoff.next_pause(),
+                Err(_) => backoff.next_pause().min(RETRY_INTERVAL),
             };
             let _ = timeout(pause, self.new_partitions.notified()).await;
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_seams::Backoff;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -13,13 +14,6 @@ use crate::error::RefreshError;
 /// Unauthenticated clients can cause a fetch. They must not be able to flood the service.
 const PAUSE_ON_REQUEST: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-
-/// The pauses after failed attempts, which double.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Backoff {
-    pub(crate) first: Duration,
-    pub(crate) max: Duration,
-}
 
 struct State<T> {
     value: Option<Arc<T>>,
@@ -38,7 +32,7 @@ pub(crate) struct RefreshedValue<T> {
 
 impl<T: Send + Sync + 'static> RefreshedValue<T> {
     /// `fetch` returns the value, and the time until the next one is due.
-    pub(crate) fn start<F>(runtime: &Handle, backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
+    pub(crate) fn start<F>(runtime: &Handle, mut backoff: Backoff, fetch: impl Fn() -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<(T, Duration), RefreshError>> + Send,
     {
@@ -50,7 +44,7 @@ impl<T: Send + Sync + 'static> RefreshedValue<T> {
             loop {
                 let (started, fetching) = (Instant::now(), fetch());
                 let fetched = fetching.await;
-                publisher.send_modify(|state| pause = state.record(started, fetched, pause, backoff));
+                publisher.send_modify(|state| pause = state.record(started, fetched, &mut backoff));
                 sleep(pause.min(PAUSE_ON_REQUEST)).await;
                 // Both outcomes lead to the next attempt.
                 let _ = timeout(pause.saturating_sub(PAUSE_ON_REQUEST), requested.notified()).await;
@@ -95,8 +89,7 @@ impl<T> State<T> {
         &mut self,
         started: Instant,
         fetched: Result<(T, Duration), RefreshError>,
-        pause: Duration,
-        backoff: Backoff,
+        backoff: &mut Backoff,
     ) -> Duration {
         self.attempted = Some(started);
         let former_error = self.error.take().map(|error| error.to_string());
@@ -106,6 +99,7 @@ impl<T> State<T> {
                     tracing::info!(former_error, "OAuth: the service answers again");
                 }
                 self.value = Some(Arc::new(value));
+                backoff.reset();
                 due
             }
             Err(error) => {
@@ -114,7 +108,7 @@ impl<T> State<T> {
                     tracing::warn!(error = text, "OAuth: a request has failed, and is repeated");
                 }
                 self.error = Some(error);
-                former_error.map_or(backoff.first, |_| pause.saturating_mul(2)).min(backoff.max)
+                backoff.next_pause()
             }
         })
     }

@@ -3,10 +3,10 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use dohle_seams::Backoff;
 use dohle_security::jaas::LoginModule;
 
 use crate::error::SettingsError;
-use crate::refreshed::Backoff;
 
 /// The Java package of Kafka's classes for this mechanism.
 pub(crate) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
@@ -49,10 +49,9 @@ impl Settings<'_> {
 
     /// Reads `PREFIX.retry.backoff.ms` and its maximum.
     pub(crate) fn backoff(&self, prefix: &str) -> Result<Backoff, SettingsError> {
-        Ok(Backoff {
-            first: self.milliseconds(&format!("{prefix}.retry.backoff.ms"), 100)?,
-            max: self.milliseconds(&format!("{prefix}.retry.backoff.max.ms"), 10_000)?,
-        })
+        let first = self.milliseconds(&format!("{prefix}.retry.backoff.ms"), 100)?;
+        let max = self.milliseconds(&format!("{prefix}.retry.backoff.max.ms"), 10_000)?;
+        Ok(Backoff::new(first, max))
     }
 
     pub(crate) fn option(&self, name: &str) -> Option<String> {

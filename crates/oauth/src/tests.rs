@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dohle_network::{ByteStream, Connect};
+use dohle_seams::Backoff;
 use dohle_seams::RandomnessExt as _;
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_security::jaas::parse_module;
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::jwt::encode;
-use crate::refreshed::{Backoff, RefreshedValue};
+use crate::refreshed::RefreshedValue;
 use crate::settings::PACKAGE;
 
 const SIGNED: &str = "server.callback.handler.class=@OAuthBearerValidatorCallbackHandler";
@@ -182,7 +183,7 @@ async fn a_login_waits_five_seconds_for_a_silent_service() {
 async fn requests_cause_one_fetch_a_second_at_most() {
     static FETCHES: AtomicUsize = AtomicUsize::new(0);
     let fetch = async || Ok((FETCHES.fetch_add(1, Ordering::Relaxed), Duration::from_secs(3600)));
-    let backoff = Backoff { first: Duration::ZERO, max: Duration::ZERO };
+    let backoff = Backoff::new(Duration::ZERO, Duration::ZERO);
     let refreshed = RefreshedValue::start(&tokio::runtime::Handle::current(), backoff, fetch);
     for _ in 0..350 {
         refreshed.request();

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dohle_seams::Backoff;
 use dohle_seams::RandomnessExt as _;
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use crate::endpoint::{Endpoint, OAuthContext};
 use crate::error::{FetchError, RefreshError, SettingsError};
 use crate::grant::Grant;
 use crate::jwt::Jwt;
-use crate::refreshed::{Backoff, RefreshedValue};
+use crate::refreshed::RefreshedValue;
 use crate::sasl;
 use crate::settings::Settings;
 use crate::unsigned::ClaimsTemplate;

@@ -4,6 +4,7 @@
 //! whole broker can therefore run from a single seed, with a simulated disk and a paused clock (`simulated`). Monotonic
 //! time comes from tokio, and a simulation pauses it. The abstraction of streams is in `dohle-network`.
 
+pub mod backoff;
 pub mod clock;
 pub mod disk;
 pub mod disk_progress;
@@ -15,6 +16,7 @@ pub mod workers;
 
 use std::sync::Arc;
 
+pub use backoff::{Backoff, jitter};
 pub use clock::WallClock;
 pub use disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, Fault, FileFacts, OpenMode, reserve_bytes};
 pub use disk_progress::{DiskProgress, Operation};

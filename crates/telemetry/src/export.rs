@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
-use dohle_seams::{Randomness, RandomnessExt as _};
+use dohle_seams::{Backoff, Randomness, jitter};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -140,7 +140,9 @@ impl<C: Collector> Exporter<C> {
     }
 
     async fn export(&mut self, batch: Vec<QueuedPush>) {
-        let (count, mut backoff, mut over_limit) = (batch.len() as u64, BACKOFF_MIN, 0);
+        let count = batch.len() as u64;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        let mut over_limit = 0;
         let result = loop {
             let request = batch.iter().map(|push| &*push.metrics).collect::<Vec<_>>().concat();
             let result = self.collector.export(request).await;
@@ -149,10 +151,8 @@ impl<C: Collector> Exporter<C> {
             if self.is_warning_due(Problem::Outage) {
                 tracing::warn!(reason, "cannot export client metrics to the collector; trying again");
             }
-            // The jitter keeps the brokers from returning to a collector all at once.
-            let jitter = backoff * u32::try_from(self.randomness.below(100)).unwrap_or(0) / 200;
-            sleep(retry_after.clamp(backoff, RETRY_AFTER_MAX) + jitter).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            let pause = backoff.next_pause();
+            sleep(retry_after.clamp(pause, RETRY_AFTER_MAX) + jitter(pause / 2, &*self.randomness)).await;
             // After the pause, because the collector has asked it of the next request, too.
             over_limit += usize::from(is_over_limit);
             if over_limit == OVER_LIMIT_MAX {
@@ -231,12 +231,12 @@ mod tests {
 
     /// Always shows this number.
     #[derive(Debug)]
-    struct Dice(u8);
+    struct Dice(u16);
 
     impl Randomness for Dice {
         fn fill(&self, bytes: &mut [u8]) {
             bytes.fill(0);
-            bytes[0] = self.0;
+            bytes[..2].copy_from_slice(&self.0.to_le_bytes());
         }
     }
 
@@ -319,7 +319,7 @@ mod tests {
     async fn pauses_are_up_to_half_longer_at_random() {
         let answer: Answer = |_, time| if time.as_secs() < 2 { Err(transient(0)) } else { Ok(()) };
         let recorder = Recorder { answer, started: Instant::now(), requests: Arc::default() };
-        let (queue, exporter) = ExportQueue::new(1, recorder.clone(), Arc::new(Dice(80)));
+        let (queue, exporter) = ExportQueue::new(1, recorder.clone(), Arc::new(Dice(800)));
         tokio::spawn(exporter.run());
         assert_eq!(export(&queue, &recorder, &["a"]).await, ("a@200 a@900 a@2300".to_owned(), 1, 0));
     }

@@ -11,7 +11,7 @@ use dohle_config::ServerConfig;
 use dohle_metadata::Image;
 use dohle_model::{BrokerId, Offset, PartitionIndex, TopicId, TopicName};
 use dohle_replication::{Partition, PartitionKey, ReplicaManager};
-use dohle_seams::{Environment, RandomnessExt};
+use dohle_seams::{Backoff, Environment, RandomnessExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -247,16 +247,15 @@ impl TieredReplica {
 }
 
 async fn watch_bucket(manager: Weak<RemoteLogManager>, services: Arc<Services>, node_id: BrokerId) {
-    let (mut backoff, mut has_probed) = (LOOK_INTERVAL_MIN, false);
+    let mut backoff = Backoff::new(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
+    let mut has_probed = false;
     loop {
         let result = look_at_bucket(&services, node_id, &mut has_probed).await;
         let interval = services.config().task_interval.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
-        let pause = if result.is_ok() { interval } else { backoff };
-        backoff = if result.is_ok() || services.store.get().is_none() {
-            LOOK_INTERVAL_MIN
-        } else {
-            (2 * backoff).min(interval)
-        };
+        let pause = if result.is_ok() { interval } else { backoff.next_pause().min(interval) };
+        if result.is_ok() || services.store.get().is_none() {
+            backoff.reset();
+        }
         manager.upgrade().inspect(|manager| manager.note_look(result));
         services.downloads.tidy_indexes();
         sleep(pause).await;

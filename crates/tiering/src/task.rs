@@ -11,7 +11,7 @@ use std::time::Duration;
 use dohle_config::TopicConfig;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_replication::{Partition, PartitionError, Removal};
-use dohle_seams::{OffloadExt, RandomnessExt};
+use dohle_seams::{Backoff, OffloadExt, jitter};
 use tokio::time::{Instant, timeout_at};
 
 use self::leading::Leadership;
@@ -80,14 +80,14 @@ impl ReplicaTask {
         let (services, config) = (&self.replica.services, self.replica.services.config());
         let mut pause = match failures {
             0 => config.task_interval,
-            _ => config.retry_backoff.saturating_mul(1 << (failures - 1).min(16)).min(config.retry_backoff_max),
+            _ => Backoff::new(config.retry_backoff, config.retry_backoff_max).pause_after(failures - 1),
         };
         pause = pause.min(config.copy_max_age.map_or(Duration::from_hours(24), |age| age / 8));
         if self.partition.reader().is_unconfirmed() {
             pause = pause.min(RESTORING_PAUSE_MAX);
         }
         // Partitions that have started together drift apart.
-        pause.mul_f64(1.0 - services.environment.randomness.below(100) as f64 / 1000.0)
+        pause - jitter(pause / 10, &*services.environment.randomness)
     }
 
     async fn round(&self, leadership: &mut Option<Leadership>) -> Result<Backlog, TieringError> {

@@ -13,6 +13,7 @@ use dohle_config::ServerConfig;
 use dohle_metadata::Image;
 use dohle_model::{BrokerId, LeaderEpoch, PartitionIndex};
 use dohle_protocol::ErrorCode;
+use dohle_seams::Backoff;
 use dohle_share_coordinator::{
     InitialState, ShareCoordinator, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
 };
@@ -153,12 +154,14 @@ impl Shared {
         if !self.stores_state {
             return Ok(O::output_without_state());
         }
-        let (started, mut pause) = (Instant::now(), RETRY_PAUSE_MIN);
+        let started = Instant::now();
+        let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
             let error = match self.attempt(remote, key, operation.clone()).await {
                 Err(error) if self.is_transient(&error, key) => error,
                 result => return result,
             };
+            let pause = backoff.next_pause();
             if started.elapsed() + pause > RETRY_TIME_MAX {
                 tracing::warn!(share_partition = %key, code = ?error.code, %error, "gave up on a share coordinator");
                 return Err(error);
@@ -174,7 +177,6 @@ impl Shared {
                     }
                 }
             }
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 

@@ -10,7 +10,7 @@ use dohle_group_coordinator::GroupCoordinator;
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, features};
 use dohle_model::{BrokerId, TopicId};
-use dohle_seams::{Environment, OffloadExt};
+use dohle_seams::{Backoff, Environment, OffloadExt};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
 use dohle_tiering::{BucketRemoval, RemoteLogManager, Store, TieringError};
 use parking_lot::Mutex;
@@ -142,16 +142,20 @@ impl Backups {
     }
 
     async fn sweep_deleted_topics(&self) {
-        let (mut deletable, mut pause, mut has_failed) = (self.deletable.subscribe(), self.interval, false);
+        let mut deletable = self.deletable.subscribe();
+        let mut backoff = Backoff::new(self.interval, SWEEP_PAUSE_MAX);
+        let mut has_failed = false;
         loop {
-            let has_changed = timeout(pause, deletable.changed()).await.is_ok();
+            let has_changed = timeout(backoff.next_pause(), deletable.changed()).await.is_ok();
             let topics = deletable.borrow_and_update().clone();
             let swept = self.sweep(&topics).await;
             if let (Err(error), false) = (&swept, has_failed) {
                 tracing::warn!(%error, "cannot remove a deleted topic from the bucket; retrying");
             }
             has_failed = swept.is_err();
-            pause = if has_changed || has_failed { self.interval } else { SWEEP_PAUSE_MAX.min(2 * pause) };
+            if has_changed || has_failed {
+                backoff.reset();
+            }
         }
     }
 

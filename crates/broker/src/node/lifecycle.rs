@@ -8,13 +8,14 @@ use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use dohle_quorum::ControllerHandle;
-use dohle_seams::{Randomness, RandomnessExt};
+use dohle_seams::{Backoff, Randomness, jitter};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The initial delay before a registration is retried. It doubles up to `RETRY_LAST`.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_LAST: Duration = Duration::from_secs(1);
+const RETRY_JITTER: Duration = Duration::from_millis(20);
 /// Maximum duration of a controlled shutdown. As in Kafka, there is no property for it.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(5 * 60);
 /// How long a shutdown waits for a controller that does not answer. Containers usually have ten seconds to stop.
@@ -63,7 +64,7 @@ pub(crate) async fn register(
     randomness: &dyn Randomness,
 ) -> Result<BrokerEpoch, RegistrationError> {
     let broker = BrokerId(request.broker_id);
-    let mut retry = RETRY_FIRST;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LAST);
     loop {
         let last = match controller.ask(request.clone()).await {
             Ok(response) => match ErrorCode::from_code(response.error_code) {
@@ -80,13 +81,12 @@ pub(crate) async fn register(
             },
             Err(error) => error.to_string(),
         };
-        if Instant::now() + retry >= deadline {
+        let pause = backoff.next_pause();
+        if Instant::now() + pause >= deadline {
             return Err(RegistrationError::TimedOut { broker, last });
         }
         tracing::info!(%broker, reason = last, "cannot register yet; retrying");
-        let jitter = Duration::from_millis(randomness.below(20));
-        sleep(retry + jitter).await;
-        retry = (retry * 2).min(RETRY_LAST);
+        sleep(pause + jitter(RETRY_JITTER, randomness)).await;
     }
 }
 

@@ -26,6 +26,7 @@ use dohle_quorum::{
     ControllerCall, ControllerLink, ControllerResponse, EitherCall, EitherResponse, OwnFounding, QuorumError,
     describe_quorum_request,
 };
+use dohle_seams::Backoff;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -52,8 +53,7 @@ const QUESTION_MAX: Duration = Duration::from_secs(1);
 
 /// How long a Fetch waits for a controller of Apache Kafka that is not known to lead, as in Kafka. The response may be
 /// large and the link slow, so this doubles each time that it has passed.
-const UNTIL_NEXT_VOTER: Duration = Duration::from_secs(2);
-const UNTIL_NEXT_VOTER_DOUBLINGS_MAX: u32 = 4;
+const UNTIL_NEXT_VOTER: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(32));
 
 /// The purpose of a connection to the controller. The controller responds to the requests of a connection in order, so
 /// heartbeats need a different connection than requests that wait for new metadata.
@@ -385,8 +385,8 @@ impl ControllerConnections {
         loop {
             // The sender lives as long as this link.
             let _ = location.wait_for(|now| !now.has_confirmed(&route.address)).await.map(drop);
-            let doublings = location.borrow().silent_voters.min(UNTIL_NEXT_VOTER_DOUBLINGS_MAX);
-            sleep(UNTIL_NEXT_VOTER * (1 << doublings)).await;
+            let silent_voters = location.borrow().silent_voters;
+            sleep(UNTIL_NEXT_VOTER.pause_after(silent_voters)).await;
             if !location.borrow().has_confirmed(&route.address) {
                 return;
             }
@@ -445,14 +445,14 @@ impl ControllerConnections {
     ) -> Result<(ClientResponse, Route), QuorumError> {
         let purpose = Purpose::of(call.api_key);
         let mut redirections = 0;
-        let mut pause = UNTIL_ELECTED;
+        let mut backoff = Backoff::new(UNTIL_ELECTED, UNTIL_ELECTED_MAX);
         // Pauses before the next attempt, or returns the error if no time is left for one.
         let mut wait_or = async |error: QuorumError| {
+            let pause = backoff.next_pause();
             if Instant::now() + pause >= deadline {
                 return Err(error);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(UNTIL_ELECTED_MAX);
             Ok(())
         };
         loop {

@@ -16,6 +16,7 @@ use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::Connection;
 use dohle_protocol::messages::BrokerRegistrationRequest;
 use dohle_quorum::ControllerHandle;
+use dohle_seams::Backoff;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -154,7 +155,7 @@ impl LostBrokers {
     /// On a busy machine, the system may take a second to close the listener of a dead process.
     async fn proves_dead(&self, broker: BrokerId, epoch: BrokerEpoch, is_back: impl Fn() -> bool + Send) -> bool {
         let Some(address) = self.reachable.address_of(broker, epoch) else { return false };
-        let mut pause = BETWEEN_ATTEMPTS;
+        let mut backoff = Backoff::new(BETWEEN_ATTEMPTS, BETWEEN_ATTEMPTS_MAX);
         loop {
             let is_refused = self.refuses(broker, address).await;
             let is_in_session = |broker: &BrokerImage| broker.epoch == epoch && !broker.fenced;
@@ -164,8 +165,7 @@ impl LostBrokers {
             if is_refused {
                 return true;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(BETWEEN_ATTEMPTS_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -16,6 +16,7 @@ use dohle_metadata::{BrokerEndpoint, BrokerImage, Image};
 use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{ConnectError, is_name};
 use dohle_quorum::DeltaSubscription;
+use dohle_seams::Backoff;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -86,7 +87,7 @@ impl ReachableBrokers {
 
     /// Connects to a broker until it accepts, or until its registration is gone.
     async fn reach(self: Arc<Self>, broker: BrokerImage) {
-        let mut pause = RETRY_FIRST;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let address = self.find(&broker).await;
             match self.registrations.lock().get_mut(&broker.id).filter(|known| known.epoch == broker.epoch) {
@@ -96,8 +97,7 @@ impl ReachableBrokers {
             if address.is_some() {
                 return;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

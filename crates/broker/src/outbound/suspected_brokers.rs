@@ -16,6 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_metadata::{BrokerImage, Image};
 use dohle_model::{BrokerEpoch, BrokerId};
+use dohle_seams::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -94,14 +95,13 @@ impl SuspectedBrokers {
                 accepts().await
             }
         };
-        let mut pause = CHECK_FIRST;
+        let mut backoff = Backoff::new(CHECK_FIRST, CHECK_MAX);
         while is_suspected() {
             if !is_alive() || keeps_accepting().await {
                 self.change(|by_id| by_id.retain(|id, suspicion| *id != broker || suspicion.epoch != epoch));
                 return;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(CHECK_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

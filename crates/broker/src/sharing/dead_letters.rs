@@ -24,7 +24,7 @@ use dohle_protocol::messages::{CreateTopicsRequest, ProduceRequest, ProduceRespo
 use dohle_protocol::validation::validate;
 use dohle_protocol::{ErrorCode, Message};
 use dohle_replication::{AppendCompletion, Partition, PartitionError, ReplicaManager, RequiredAcks};
-use dohle_seams::{Fault, Offload, OffloadExt, WallClock};
+use dohle_seams::{Backoff, Fault, Offload, OffloadExt, WallClock};
 use dohle_share_partitions::DeadLetterRange;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -182,7 +182,8 @@ impl DeadLetterQueue {
     /// the group's current settings. The future may be dropped at any time.
     pub(crate) async fn write(&self, mut letters: DeadLetters) -> Result<(), LeadershipEnded> {
         let leadership = letters.source.leading_since().ok_or(LeadershipEnded)?;
-        let (started, mut backoff) = (Instant::now(), BACKOFF_MIN);
+        let started = Instant::now();
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         while let Some(last_offset) = letters.ranges.last().map(|range| range.last_offset) {
             if letters.source.leading_since() != Some(leadership) {
                 return Err(LeadershipEnded);
@@ -190,15 +191,16 @@ impl DeadLetterQueue {
             let (last_offset, omitted, result) =
                 self.attempt(&letters, started).await.unwrap_or_else(|error| (last_offset, 0, Err(error)));
             if let Err(WriteError::Transient(reason)) = &result {
-                if backoff < BACKOFF_MAX && backoff * 2 >= BACKOFF_MAX {
+                let has_warned = backoff.has_reached_max();
+                let pause = backoff.next_pause();
+                if backoff.has_reached_max() && !has_warned {
                     let (group, source) = (&letters.group_id, letters.source.topic_partition());
                     tracing::warn!(%group, %source, reason, "cannot write dead letters yet");
                 }
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                sleep(pause).await;
                 continue;
             }
-            backoff = BACKOFF_MIN;
+            backoff.reset();
             let finished = letters.take_until(last_offset);
             let counts = finished.iter().map(|range| range.last_offset.0.abs_diff(range.first_offset.0) + 1);
             let count = counts.sum::<u64>() - omitted;

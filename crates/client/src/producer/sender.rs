@@ -105,10 +105,10 @@ impl Producer {
             && self.partitions.iter().any(lacks_leader)
         {
             let is_repeated = self.refreshed + self.settings.backoff_max > now;
-            let backoff =
-                if is_repeated { (self.backoff * 2).max(self.settings.backoff) } else { self.settings.backoff };
-            self.backoff = backoff.min(self.settings.backoff_max);
-            self.retry_due = Some(now + self.backoff);
+            if !is_repeated {
+                self.backoff.reset();
+            }
+            self.retry_due = Some(now + self.backoff.next_pause());
         }
         if self.lookup_due().is_some_and(|due| due <= now) {
             let cluster = self.cluster.single_attempt("metadata");

@@ -1,5 +1,7 @@
 //! The time limits of a producer whose broker is slow, or throttles it.
 
+use std::time::Duration;
+
 use dohle_protocol::ApiKey;
 use dohle_protocol::messages::ProduceResponse;
 use dohle_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dohle_model::BrokerId;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
+use dohle_seams::Backoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -26,12 +26,12 @@ pub(super) struct Leaders {
     lookup: JoinSet<Result<MetadataResponse, ClientError>>,
     last_lookup: Option<Instant>,
     /// It doubles as long as one lookup follows the other.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Leaders {
     pub(super) fn new(cluster: Cluster, settings: Arc<Settings>) -> Self {
-        let backoff = settings.backoff;
+        let backoff = Backoff::new(settings.backoff, settings.backoff_max);
         Self { cluster, settings, leaders: BTreeMap::new(), lookup: JoinSet::new(), last_lookup: None, backoff }
     }
 
@@ -63,16 +63,20 @@ impl Leaders {
     pub(super) async fn refresh(&mut self, assignment: &Partitions) -> Result<(), ClientError> {
         if self.lookup.is_empty() {
             let is_complete = !self.leaders.is_empty() && assignment.iter().all(|it| self.leaders.contains_key(it));
-            let pause = if is_complete { self.settings.metadata_max_age.max(self.backoff) } else { self.backoff };
+            let backoff = self.backoff.current_pause();
+            let pause = if is_complete { self.settings.metadata_max_age.max(backoff) } else { backoff };
             if let Some(last) = self.last_lookup {
                 sleep_until(last + pause).await;
             }
             self.look_up();
         }
         let Some(metadata) = self.lookup.join_next().await else { return Ok(()) };
-        let (backoff, backoff_max) = (self.settings.backoff, self.settings.backoff_max);
+        let backoff_max = self.settings.backoff_max;
         let is_repeated = self.last_lookup.replace(Instant::now()).is_some_and(|last| last.elapsed() < backoff_max * 2);
-        self.backoff = if is_repeated { self.backoff * 2 } else { backoff }.min(backoff_max);
+        if !is_repeated {
+            self.backoff.reset();
+        }
+        self.backoff.next_pause();
         match joined(metadata).and_then(|metadata| self.update(metadata)) {
             Err(error) if !error.is_temporary() => return Err(error),
             Err(error @ ClientError::Refused { .. }) => {
@@ -117,7 +121,7 @@ impl Leaders {
 
     /// An election, or the creation of a topic, is over before the pauses have reached their limit.
     fn warn_if_lasting(&self, text: String) {
-        if self.backoff >= self.settings.backoff_max {
+        if self.backoff.has_reached_max() {
             self.cluster.warn_once(text);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use dohle_seams::Backoff;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -43,13 +44,13 @@ impl Membership {
         let (assignments, assignment) = watch::channel(Ok(Partitions::new()));
         let member = Member {
             cluster: cluster.single_attempt("shareGroupHeartbeat"),
+            backoff: Backoff::new(settings.backoff, settings.backoff_max),
             settings,
             epoch: None,
             coordinator: None,
             assignment: Partitions::new(),
             assignments,
-            backoff: Duration::ZERO,
-            unassigned_pause: Duration::ZERO,
+            while_unassigned: Backoff::new(FIRST_PAUSE, Duration::MAX),
         };
         let mut task = JoinSet::new();
         task.spawn(member.run(activities));
@@ -88,9 +89,9 @@ struct Member {
     assignment: Partitions,
     assignments: watch::Sender<Result<Partitions, ClientError>>,
     /// The last pause after an error. It doubles until a heartbeat succeeds.
-    backoff: Duration,
+    backoff: Backoff,
     /// The last pause without partitions. It doubles up to the heartbeat interval.
-    unassigned_pause: Duration,
+    while_unassigned: Backoff,
 }
 
 impl Member {
@@ -154,12 +155,12 @@ impl Member {
             _ if error.is_temporary() => self.coordinator = None,
             _ => return Err(error),
         }
-        self.backoff = (self.backoff * 2).max(self.settings.backoff).min(self.settings.backoff_max);
-        Ok(self.backoff)
+        Ok(self.backoff.next_pause())
     }
 
     fn accept(&mut self, response: ShareGroupHeartbeatResponse) -> Duration {
-        (self.epoch, self.backoff) = (Some(response.member_epoch), Duration::ZERO);
+        self.epoch = Some(response.member_epoch);
+        self.backoff.reset();
         if let Some(assigned) = response.assignment {
             let topics = assigned.topic_partitions.iter();
             self.assign(topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect());
@@ -168,8 +169,7 @@ impl Member {
         if !self.assignment.is_empty() {
             return interval;
         }
-        self.unassigned_pause = (self.unassigned_pause * 2).max(FIRST_PAUSE).min(interval);
-        self.unassigned_pause
+        self.while_unassigned.next_pause().min(interval)
     }
 
     fn assign(&mut self, assignment: Partitions) {
@@ -181,7 +181,8 @@ impl Member {
     }
 
     fn lose_partitions(&mut self) {
-        (self.epoch, self.unassigned_pause) = (None, Duration::ZERO);
+        self.epoch = None;
+        self.while_unassigned.reset();
         self.assign(Partitions::new());
     }
 

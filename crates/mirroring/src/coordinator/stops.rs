@@ -8,6 +8,7 @@ use dohle_protocol::messages::UpdateMirrorRequest;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::update_mirror_request::StoppedTopic;
 use dohle_protocol::mirrors::MirrorState;
+use dohle_seams::Backoff;
 use tokio::time::sleep;
 
 use super::progress::Progress;
@@ -19,14 +20,14 @@ use crate::local_mirror::LocalMirror;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) async fn complete(local: Arc<LocalMirror>) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, POLL_INTERVAL);
     loop {
         let image = local.broker.image.load_full();
         let topics = local.topics(&image, MirrorState::Stopping);
         if topics.is_empty() {
             local.status.lock().report(Activity::Stopping, Vec::new());
             local.broker.image_with(|image| !local.topics(image, MirrorState::Stopping).is_empty()).await;
-            pause = PAUSE_MIN;
+            backoff.reset();
             continue;
         }
         let (mut stopped, mut findings) = decide(&Progress::read(&local, image, &topics).await, &topics);
@@ -38,8 +39,7 @@ pub(crate) async fn complete(local: Arc<LocalMirror>) {
             }
         }
         local.status.lock().report(Activity::Stopping, findings);
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_INTERVAL);
+        sleep(backoff.next_pause()).await;
     }
 }
 

@@ -12,6 +12,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
 use dohle_protocol::mirrors::MirrorState;
 use dohle_replication::{Partition, PartitionKey};
+use dohle_seams::Backoff;
 use dohle_seams::workers::rescuable;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -26,7 +27,7 @@ use crate::source::SourceCluster;
 /// Changes of the metadata within this time share one look at all partitions.
 const ASSIGNING_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between two questions for the source's leaders doubles from the first to the second while they are needed.
-const LEADERS_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const LEADERS_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The last metadata of the source.
 #[derive(Default)]
@@ -88,12 +89,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
-    let (mut pause, pause_max) = LEADERS_PAUSES;
+    let mut backoff = LEADERS_BACKOFF;
     loop {
         let (idle_since, interval) = (Instant::now(), shared.source.load().config().metadata_refresh_interval);
         // Also without an error, because a leader that is cut off from its cluster does not know of its successor.
         let _ = timeout(interval, shared.needs_leaders.notified()).await;
-        pause = if idle_since.elapsed() > pause { LEADERS_PAUSES.0 } else { pause_max.min(2 * pause) };
+        if idle_since.elapsed() > backoff.current_pause() {
+            backoff.reset();
+        }
         let names: BTreeSet<_> = {
             let (image, led) = (shared.image.load(), shared.led.lock());
             let copied = led.iter().filter(|(key, _)| copied_topic(&image, **key).is_some());
@@ -114,7 +117,7 @@ async fn follow_leaders(shared: &Shared, leaders: &Mutex<SourceLeaders>) {
             Err(error) => leaders.lock().error = Some(error.to_string()),
         }
         shared.needs_assigning.notify_one();
-        sleep(pause).await;
+        sleep(backoff.next_pause()).await;
     }
 }
 

@@ -17,6 +17,7 @@ use dohle_protocol::messages::fetch_request::FetchPartition;
 use dohle_protocol::messages::update_mirror_request::FailedPartition;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_replication::{FetchSession, MirrorError, PartitionKey};
+use dohle_seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -114,9 +115,7 @@ pub(super) struct Lane {
     swept_at: Instant,
 }
 
-fn backoff(errors: u32) -> Duration {
-    Duration::from_millis(50 << errors.min(6))
-}
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(3200));
 
 impl Lane {
     pub(super) fn new(
@@ -161,7 +160,7 @@ impl Lane {
                 self.waiting.insert(*key, Instant::now());
             }
             self.shared.needs_leaders.notify_one();
-            sleep(backoff(errors)).await;
+            sleep(BACKOFF.pause_after(errors)).await;
         }
     }
 
@@ -220,7 +219,7 @@ impl Lane {
     fn settle(&mut self, key: PartitionKey, step: Result<(), CopyError>, now: Instant) {
         let Some(partition) = self.partitions.get_mut(&key) else { return };
         let offset = step.and_then(|()| partition.fetch_offset()).unwrap_or_else(|error| {
-            self.waiting.insert(key, now + backoff(partition.errors));
+            self.waiting.insert(key, now + BACKOFF.pause_after(partition.errors));
             partition.on_error(&self.shared, error);
             None
         });

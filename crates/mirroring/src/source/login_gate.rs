@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_network::{CallError, Credentials, LoginError};
+use dohle_seams::Backoff;
 use dohle_security::login::Exchange;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -25,7 +26,7 @@ enum Verdict {
     Accepted(Instant),
     Refused {
         at: Instant,
-        pause: Duration,
+        backoff: Backoff,
         reason: String,
     },
 }
@@ -41,10 +42,12 @@ impl LoginGate {
     /// Fails during a pause.
     pub(super) fn check(&self) -> Result<(), LoginError> {
         match &*self.verdict.lock() {
-            Verdict::Refused { at, pause, reason } if at.elapsed() < *pause => Err(LoginError::Unavailable(format!(
-                "{reason} (logins pause for {} s, or until the secrets change)",
-                pause.as_secs()
-            ))),
+            Verdict::Refused { at, backoff, reason } if at.elapsed() < backoff.current_pause() => {
+                Err(LoginError::Unavailable(format!(
+                    "{reason} (logins pause for {} s, or until the secrets change)",
+                    backoff.current_pause().as_secs()
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -55,13 +58,16 @@ impl LoginGate {
 
     fn on_refusal(&self, reason: String) {
         let mut verdict = self.verdict.lock();
-        let pause = match *verdict {
-            // Logins that ran side by side count once.
-            Verdict::Refused { at, pause, .. } if at.elapsed() < pause => pause,
-            Verdict::Refused { pause, .. } => (pause * 2).min(PAUSE_MAX),
-            _ => FIRST_PAUSE,
+        let mut backoff = match *verdict {
+            Verdict::Refused { backoff, .. } => backoff,
+            _ => Backoff::new(FIRST_PAUSE, PAUSE_MAX),
         };
-        *verdict = Verdict::Refused { at: Instant::now(), pause, reason };
+        // Logins that ran side by side count once.
+        let is_pausing = matches!(*verdict, Verdict::Refused { at, .. } if at.elapsed() < backoff.current_pause());
+        if !is_pausing {
+            backoff.next_pause();
+        }
+        *verdict = Verdict::Refused { at: Instant::now(), backoff, reason };
     }
 }
 

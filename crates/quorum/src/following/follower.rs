@@ -10,7 +10,7 @@ use dohle_metadata::founding::Founding;
 use dohle_metadata::{Delta, Image, Replay};
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Reader};
-use dohle_seams::{Environment, OffloadExt, RandomnessExt};
+use dohle_seams::{Backoff, Environment, OffloadExt, jitter};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -36,7 +36,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// The delay before the next request if the controller did not respond.
 const RETRY: Duration = Duration::from_millis(50);
 /// The limit of the random addition to [`RETRY`], which keeps brokers from all retrying at the same moment.
-const RETRY_JITTER_MS: u64 = 50;
+const RETRY_JITTER: Duration = Duration::from_millis(50);
 /// After a refusal, the delay doubles up to this. Kafka's controllers log a stack trace for each request that they
 /// deny.
 const RETRY_AFTER_REFUSAL_MAX: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ impl MetadataFollower {
             followed: None,
             reported: Vec::new(),
             failures: 0,
-            after_refusal: RETRY,
+            after_refusal: Backoff::new(RETRY, RETRY_AFTER_REFUSAL_MAX),
             start_deadline: Instant::now() + start_max,
             outdated: None,
         };
@@ -191,7 +191,7 @@ struct FollowerTask {
     /// The number of failures since the last success.
     failures: usize,
     /// The delay after the next refusal.
-    after_refusal: Duration,
+    after_refusal: Backoff,
     /// When the broker gives up waiting for its first metadata.
     start_deadline: Instant,
     /// Since when the only leader has been one from before this broker's metadata, and when it was last seen.
@@ -226,7 +226,9 @@ impl FollowerTask {
                         let offset = self.publications.image().metadata_offset();
                         tracing::info!(controllers = ?kind, offset, "following the controller's metadata");
                     }
-                    (self.failures, self.after_refusal, self.outdated) = (0, RETRY, None);
+                    self.failures = 0;
+                    self.after_refusal.reset();
+                    self.outdated = None;
                     self.reported.clear();
                     *self.last_followed.lock() = Some(Instant::now());
                     self.store_founding_if_changed().await;
@@ -242,14 +244,12 @@ impl FollowerTask {
                     if self.is_unreported(&error) {
                         tracing::warn!(%error, "cannot get the metadata from the controller; trying again");
                     }
-                    delay = self.after_refusal;
-                    self.after_refusal = (delay * 2).min(RETRY_AFTER_REFUSAL_MAX);
+                    delay = self.after_refusal.next_pause();
                 }
             }
             (self.failures, self.followed) = (self.failures + 1, None);
-            let jitter = self.environment.randomness.below(RETRY_JITTER_MS);
             let now = Instant::now();
-            let next = now + delay + Duration::from_millis(jitter);
+            let next = now + delay + jitter(RETRY_JITTER, &*self.environment.randomness);
             // A start that fails should end with the controller's reason.
             sleep_until(if now < self.start_deadline { next.min(self.start_deadline) } else { next }).await;
         }

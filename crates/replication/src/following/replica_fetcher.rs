@@ -25,8 +25,8 @@ use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use dohle_protocol::{ErrorCode, OutOfSyncCause};
-use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
+use dohle_seams::{Backoff, Environment};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -507,7 +507,7 @@ impl FetcherTask {
             }
             NextStep::Later(reason) => {
                 let failures = self.failures.entry(key).or_default();
-                let backoff = FIRST_BACKOFF.saturating_mul(1 << (*failures).min(16)).min(self.settings.backoff);
+                let backoff = Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
                 *failures += 1;
                 let topic_partition = partition.topic_partition();
                 tracing::debug!(%topic_partition, reason, ?backoff, "fetching again later");

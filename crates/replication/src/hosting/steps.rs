@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dohle_metadata::PartitionImage;
 use dohle_model::BrokerId;
-use dohle_seams::OffloadExt;
+use dohle_seams::{Backoff, OffloadExt};
 use tokio::time::Instant;
 
 use super::{Phase, State, Steps};
@@ -23,8 +23,8 @@ use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE, StartError};
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// How many logs of new partitions are created at a time in a directory: most of the time is spent in fsync.
 const CREATION_LANES: usize = 8;
-/// The pause after a shortage of open files or memory doubles this often.
-const SHORTAGE_DOUBLINGS_MAX: u32 = 5;
+/// The pauses after a shortage of open files or memory.
+const SHORTAGE_BACKOFF: Backoff = Backoff::new(SHORTAGE_PAUSE, SHORTAGE_PAUSE.saturating_mul(32));
 /// How often a start tries to open a log in spite of such a shortage: for half a minute.
 const STARTING_ATTEMPTS_MAX: u32 = 14;
 
@@ -253,7 +253,7 @@ impl ReplicaManager {
                         if error.is_shortage()
                             && (*phase != Phase::Starting || change.shortages < STARTING_ATTEMPTS_MAX) =>
                     {
-                        pause = pause.max(SHORTAGE_PAUSE * (1 << change.shortages.min(SHORTAGE_DOUBLINGS_MAX)));
+                        pause = pause.max(SHORTAGE_BACKOFF.pause_after(change.shortages));
                         change.shortages += 1;
                         postponed.push((topic_partition, None));
                     }

@@ -7,19 +7,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use dohle_bucket::{Bucket, BucketError, Listing, Object, Version};
+use dohle_seams::Backoff;
 
-const PAUSES_MS: [u64; 6] = [250, 500, 1000, 2000, 4000, 8000];
+/// An operation is given up after the longest pause.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(8));
 
 #[derive(Debug)]
 pub(super) struct PatientBucket(pub(super) Arc<dyn Bucket>);
 
 async fn retry<T, F: Future<Output = Result<T, BucketError>>>(operation: impl Fn() -> F) -> Result<T, BucketError> {
-    for pause_ms in PAUSES_MS {
+    let mut backoff = BACKOFF;
+    while !backoff.has_reached_max() {
         match operation().await {
             Err(BucketError::Failed(_)) => {}
             other => return other,
         }
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
     operation().await
 }
