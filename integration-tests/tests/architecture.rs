@@ -185,7 +185,8 @@ const BELOW_BROKER: [&str; 23] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and
 /// asks clusters for their state.
-const BELOW_CLI: [&str; 17] = [
+const BELOW_CLI: [&str; 18] = [
+    "model",
     "mirroring",
     "bucket",
     "kerberos",
@@ -382,6 +383,7 @@ fn use_of_an_upper_layer_is_reported() {
 }
 
 /// The source files of a crate without its tests, by their paths below `crates`.
+#[expect(clippy::unwrap_used, reason = "errors fail the test")]
 fn product_code(name: &str) -> Vec<(String, String)> {
     let crates = package_folder().join("../crates");
     let mut code = Vec::new();

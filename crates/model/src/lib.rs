@@ -1,6 +1,7 @@
-//! Newtypes for ids, offsets and epochs, and topic names. No I/O and no wire format.
+//! Newtypes for ids, offsets and epochs, topic names, and numbers as people read them. No I/O and no wire format.
 
 mod ids;
+pub mod readable;
 mod topic_name;
 mod uuid;
 

@@ -21,7 +21,6 @@ mod release;
 pub mod restore;
 mod scram_option;
 mod share_state;
-mod sizes;
 mod split;
 mod verify;
 
@@ -43,7 +42,6 @@ pub use crate::options::{
     StorageCommand,
 };
 pub use crate::recover::{RecoverCommand, Terminal, recover};
-pub use crate::sizes::size;
 pub use crate::verify::VerifyOptions;
 
 const LIVE_FILES: split::Files<'static> = split::Files { disk: &LiveDisk, inherit_access: &split::inherit_access };

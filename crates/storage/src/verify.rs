@@ -13,11 +13,10 @@ use std::time::Duration;
 
 use clap::Args;
 use dohle_log::{CheckedAmount, Finding, StoredLog, StoredLogs};
+use dohle_model::readable::{counted, size};
 use dohle_seams::live::ThreadPool;
 use dohle_seams::{Disk, Offload};
 use tokio::time::Instant;
-
-use crate::sizes::size;
 
 /// More partitions at a time would not make disks faster.
 const THREADS_MAX: usize = 8;
@@ -74,18 +73,18 @@ pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn W
     problems += found;
     let CheckedAmount { partitions, segments, batches, records, bytes, kept_files } = verified;
     if kept_files > 0 {
-        let files = count(kept_files, "file");
+        let files = counted(kept_files, "file");
         writeln!(out, "{files} with data that earlier starts have removed from damaged logs (*.damaged)")?;
     }
-    let result = if problems == 0 { "no problems".to_owned() } else { count(problems as u64, "problem") };
+    let result = if problems == 0 { "no problems".to_owned() } else { counted(problems as u64, "problem") };
     writeln!(
         out,
         "{result} in {}, {}, {}, {}, {}; {:.1} seconds",
-        count(partitions, "partition"),
-        count(segments, "segment"),
-        count(batches, "batch"),
-        count(records, "record"),
-        size_of(bytes),
+        counted(partitions, "partition"),
+        counted(segments, "segment"),
+        counted(batches, "batch"),
+        counted(records, "record"),
+        size(bytes),
         started.elapsed().as_secs_f64()
     )?;
     Ok(if problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -148,19 +147,6 @@ fn print(
     Ok(((verified, done), problems))
 }
 
-fn count(number: u64, noun: &str) -> String {
-    let ending = match noun {
-        _ if number == 1 => "",
-        "batch" => "es",
-        _ => "s",
-    };
-    format!("{number} {noun}{ending}")
-}
-
-fn size_of(bytes: u64) -> String {
-    size(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
 fn note(text: &str) {
     // Ignore errors such as a closed pipe.
     let _ = writeln!(std::io::stderr(), "{text}");
@@ -184,7 +170,7 @@ impl Progress {
         let read = self.read_bytes.load(Ordering::Relaxed).min(self.total_bytes);
         let percent = read * 100 / self.total_bytes.max(1);
         let text =
-            format!("{percent} % of {} checked, {}", size_of(self.total_bytes), count(problems as u64, "problem"));
+            format!("{percent} % of {} checked, {}", size(self.total_bytes), counted(problems as u64, "problem"));
         if self.is_terminal {
             let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
         } else {

@@ -10,7 +10,7 @@ use dohle_client::admin::{
     DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent, counted,
 };
 
-use crate::readable::printable;
+use crate::escaping::escaped;
 use crate::times::DateFormat;
 use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
 
@@ -112,7 +112,7 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
     let unsent: Vec<_> = letters.iter().filter(|letter| is_unsent(letter)).cloned().collect();
     if options.resend {
         for warning in listed.warnings(&unsent).await {
-            writeln!(output.err, "Warning: {}", printable(warning.as_bytes()))?;
+            writeln!(output.err, "Warning: {}", escaped(warning.as_bytes()))?;
         }
     }
     if options.execute {
@@ -158,7 +158,7 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
     for letter in letters {
         let (name, state, time) = (&letter.record, listed.state(letter), times.format(letter.timestamp_ms));
         let deliveries = letter.delivery_count.map_or_else(String::new, |count| format!("  delivery {count}"));
-        writeln!(out, "{name}  {state}  {time} UTC{deliveries}  {}", printable(letter.cause.as_bytes()))?;
+        writeln!(out, "{name}  {state}  {time} UTC{deliveries}  {}", escaped(letter.cause.as_bytes()))?;
         let content = match failed.as_ref().filter(|(it, _)| it.topic == name.topic && it.partition == name.partition) {
             Some((_, message)) => Err(message.clone()),
             None => listed.content(letter).await.map_err(|error| error.message()),
@@ -184,7 +184,7 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
             }
         };
         for (header, value) in &record.headers {
-            writeln!(out, "  header {}: {}", printable(header.as_bytes()), shown(value.as_ref(), bytes_max))?;
+            writeln!(out, "  header {}: {}", escaped(header.as_bytes()), shown(value.as_ref(), bytes_max))?;
         }
         if record.key.is_some() {
             writeln!(out, "  key: {}", shown(record.key.as_ref(), bytes_max))?;
@@ -198,9 +198,9 @@ fn shown(bytes: Option<&Bytes>, bytes_max: usize) -> String {
     match bytes {
         None => "null".to_owned(),
         Some(bytes) if bytes.len() > bytes_max => {
-            format!("{}... ({} bytes)", printable(&bytes[..bytes_max]), bytes.len())
+            format!("{}... ({} bytes)", escaped(&bytes[..bytes_max]), bytes.len())
         }
-        Some(bytes) => printable(bytes),
+        Some(bytes) => escaped(bytes),
     }
 }
 
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn record_stays_on_its_line_and_controls_no_terminal() {
-        assert_eq!(printable(b"{\"\xc3\xa4\"}\n\x1b[2J\xff"), "{\"ä\"}\\n\\u{1b}[2J\\xff");
+        assert_eq!(escaped(b"{\"\xc3\xa4\"}\n\x1b[2J\xff"), "{\"ä\"}\\n\\u{1b}[2J\\xff");
         assert_eq!(shown(Some(&Bytes::from("abcdef")), 3), "abc... (6 bytes)");
     }
 }

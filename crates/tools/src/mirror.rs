@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::options::MirrorOptions;
 use self::options::{Selection, Verb};
-use crate::readable::printable;
+use crate::escaping::escaped;
 use crate::signals::interrupted;
 use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
 
@@ -89,7 +89,7 @@ fn explained(failure: Failure) -> Failure {
 
 /// Text that controls no terminal, whatever a source has put into it. The backslashes of patterns stay single.
 fn plain(text: impl Display) -> String {
-    text.to_string().split('\\').map(|part| printable(part.as_bytes())).collect::<Vec<_>>().join("\\")
+    text.to_string().split('\\').map(|part| escaped(part.as_bytes())).collect::<Vec<_>>().join("\\")
 }
 
 /// Prints a line of the result.

@@ -9,9 +9,9 @@ use dohle_client::admin::{
     ClusterClients, GroupLags, HeldPartition, Lag, LagDetail, Rebalance, counted, only, rounded_time,
 };
 use dohle_client::{Admin, ClientError};
+use dohle_model::readable::size;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
-use dohle_storage::size;
 
 use super::text::{amount, printable, table};
 
@@ -292,8 +292,8 @@ pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError
             client.address.clone(),
             or_dash(&client.software),
             client.connections.to_string(),
-            size(client.received_bytes.cast_signed()),
-            size(client.sent_bytes.cast_signed()),
+            size(client.received_bytes),
+            size(client.sent_bytes),
             client.throttled_by.iter().map(String::as_str).collect::<Vec<_>>().join(", "),
         ]
     });

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use dohle_client::admin::{BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted};
+use dohle_model::readable::size;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
-use dohle_storage::size;
 
 use super::text::{amount, printable, table};
 
@@ -133,10 +133,11 @@ fn brokers_by_build(builds: &BTreeMap<i32, String>) -> String {
 }
 
 fn directory(directory: &LogDirDescription) -> String {
-    let (path, used) = (&directory.path, size(directory.replicas.iter().map(|replica| replica.size_bytes).sum()));
+    let (path, used) =
+        (&directory.path, size(directory.replicas.iter().map(|replica| replica.size_bytes).sum::<i64>()));
     match (&directory.error, directory.usable_bytes) {
         (Some(_), _) => format!("{path} has failed"),
-        (None, Some(free_bytes)) => format!("{used} in {path}, {} free", size(free_bytes.cast_signed())),
+        (None, Some(free_bytes)) => format!("{used} in {path}, {} free", size(free_bytes)),
         (None, None) => format!("{used} in {path}"),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_client::admin::{ClusterHealth, RemoteStorage, TieredAmounts, TieredLog, counted, only, rounded_time};
 use dohle_client::{Admin, ClientError};
-use dohle_storage::size;
+use dohle_model::readable::size;
 
 use super::explanations::Output;
 use super::text::amount;
@@ -122,7 +122,7 @@ fn add_partitions(output: &mut Output, storage: &RemoteStorage, topic: &str, cou
 
 fn cells(log: &TieredLog, amounts: TieredAmounts) -> [String; 4] {
     let bytes = |size_bytes: Option<i64>| amount(size_bytes.map(size), false);
-    let age = amounts.pending_age.map(|age| if age.is_zero() { "0 s".to_owned() } else { rounded_time(age) });
+    let age = amounts.pending_age.map(rounded_time);
     let lag = amount(age, false) + if log.overdue_partitions > 0 { ", overdue" } else { "" };
     [bytes(amounts.local_bytes), bytes(amounts.remote_bytes), bytes(amounts.pending_bytes), lag]
 }

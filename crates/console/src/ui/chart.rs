@@ -3,9 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use dohle_model::readable::rounded_time;
 use maud::{Markup, Render, html};
 
-use super::values::{bytes_text, compact_text, duration_text, time_text};
+use super::values::{bytes_text, compact_text, time_text};
 
 const MINUTE_MS: i64 = 60_000;
 /// The time axis has four parts of whole minutes, as short as the points allow.
@@ -33,7 +34,7 @@ impl Unit {
             Self::BytesPerSecond => format!("{}/s", bytes_text(value)),
             Self::PerSecond => format!("{}/s", compact_text(value)),
             Self::Count => compact_text(value),
-            Self::Seconds => duration_text(Duration::try_from_secs_f64(value).unwrap_or_default()),
+            Self::Seconds => rounded_time(Duration::try_from_secs_f64(value).unwrap_or_default()),
         }
     }
 

@@ -26,7 +26,7 @@ fn integers_are_never_rounded() {
 #[test]
 fn amounts_have_at_most_three_digits() {
     let sizes = [0, 999, 1000, 1250, 9960, 999_499, 999_500, u64::MAX].map(|size| text(bytes(size)));
-    assert_eq!(sizes, ["0 B", "999 B", "1 KB", "1.2 KB", "10 KB", "999 KB", "1 MB", "18 EB"]);
+    assert_eq!(sizes, ["0 B", "999 B", "1.0 KB", "1.2 KB", "10 KB", "999 KB", "1.0 MB", "18 EB"]);
     assert_eq!(text(bytes(-1)), text(absent()));
     assert_eq!([0.0, 0.01, 0.3, 12_000.0].map(|it| text(rate(it))), ["0/s", "&lt;0.1/s", "0.3/s", "12k/s"]);
     let lengths =

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use chrono::DateTime;
+use dohle_model::readable::{counted, rounded_time, size};
 use maud::{Markup, Render, html};
 
 /// Stands for a value that does not apply, or that the viewer has no way to learn.
@@ -63,8 +64,7 @@ pub(crate) fn number(integer: impl Display) -> Markup {
 
 /// A number with a noun whose plural ends in "s": `1 topic`, `1,200 topics`.
 pub(crate) fn count(integer: impl Display, noun: &str) -> String {
-    let digits = integer.to_string();
-    format!("{} {noun}{}", grouped(&digits), if digits == "1" { "" } else { "s" })
+    counted(grouped(&integer.to_string()), noun)
 }
 
 pub(super) fn grouped(integer: &str) -> String {
@@ -80,8 +80,8 @@ pub(super) fn grouped(integer: &str) -> String {
 }
 
 /// A size in decimal units, as `dohle status` prints it: `1.2 MB`. A negative size is [`absent`].
-pub(crate) fn bytes(size: impl TryInto<u64>) -> Markup {
-    or_absent(size.try_into().ok().map(|size| bytes_text(size as f64)))
+pub(crate) fn bytes(size_bytes: impl TryInto<u64>) -> Markup {
+    or_absent(size_bytes.try_into().ok().map(size))
 }
 
 /// Bytes per second: `1.2 MB/s`.
@@ -99,16 +99,13 @@ pub(crate) fn record_rate(per_second: f64) -> Markup {
     html! { (compact_text(per_second)) " records/s" }
 }
 
-pub(super) fn bytes_text(size: f64) -> String {
-    scaled(size.round(), &[" B", " KB", " MB", " GB", " TB", " PB", " EB"])
-}
-
-pub(super) fn compact_text(value: f64) -> String {
-    scaled(value, &["", "k", "M", "G", "T", "P", "E"])
+pub(super) fn bytes_text(size_bytes: f64) -> String {
+    size(size_bytes.round() as u64)
 }
 
 /// Divides by 1,000 until at most three digits are left, and keeps one decimal of values below ten.
-fn scaled(mut value: f64, units: &[&str]) -> String {
+pub(super) fn compact_text(mut value: f64) -> String {
+    let units = ["", "k", "M", "G", "T", "P", "E"];
     let mut unit = 0;
     while value >= 999.5 && unit + 1 < units.len() {
         value /= 1000.0;
@@ -123,24 +120,12 @@ fn scaled(mut value: f64, units: &[&str]) -> String {
 
 /// A length of time in its two largest units: `250 ms`, `42 s`, `3 min 5 s`, `7 d`.
 pub(crate) fn duration(length: Duration) -> Markup {
-    duration_text(length).render()
+    rounded_time(length).render()
 }
 
 /// A [`duration`] in milliseconds. A negative one is [`absent`].
 pub(crate) fn duration_ms(milliseconds: i64) -> Markup {
     or_absent(u64::try_from(milliseconds).ok().map(Duration::from_millis).map(duration))
-}
-
-pub(super) fn duration_text(length: Duration) -> String {
-    let seconds = length.as_secs();
-    let ((large, large_unit), (small, small_unit)) = match seconds {
-        0 if !length.is_zero() => return format!("{} ms", length.as_millis()),
-        0..60 => return format!("{seconds} s"),
-        60..3600 => ((seconds / 60, "min"), (seconds % 60, "s")),
-        3600..86_400 => ((seconds / 3600, "h"), (seconds % 3600 / 60, "min")),
-        _ => ((seconds / 86_400, "d"), (seconds % 86_400 / 3600, "h")),
-    };
-    if small == 0 { format!("{large} {large_unit}") } else { format!("{large} {large_unit} {small} {small_unit}") }
 }
 
 /// Milliseconds since 1970 as `2026-03-01 12:00:05 UTC`. A negative time is [`absent`].

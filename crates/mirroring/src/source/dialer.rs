@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{ConnectionOptions, SourceConnection};
-use super::error::{SourceError, printable};
+use super::error::{SourceError, single_line};
 use super::login_gate::{GatedLogin, LoginGate};
 use super::security::Protection;
 use super::{SourceOptions, broker_addresses, is_word, metadata_request};
@@ -90,7 +90,7 @@ impl Dialer {
         let mut last = self.identity.lock().await;
         let former = last.as_ref().map(|identity| Arc::clone(&identity.protection));
         let loaded = self.options.security.load(&self.config().security, former).await;
-        let protection = loaded.map_err(|reason| SourceError::Settings(printable(&reason)))?;
+        let protection = loaded.map_err(|reason| SourceError::Settings(single_line(&reason)))?;
         last.take_if(|identity| !Arc::ptr_eq(&identity.protection, &protection));
         Ok(last.get_or_insert_with(|| Identity { protection, gate: Arc::default() }).clone())
     }
@@ -106,7 +106,7 @@ impl Dialer {
         let SourceOptions { name, config, environment, memory_budget, .. } = &self.options;
         let Identity { protection, gate } = identity.clone();
         let stream = protection.encrypt((&address.0, address.1), stream).await;
-        let stream = stream.map_err(|reason| SourceError::Unreachable(printable(&protection.redact(&reason))))?;
+        let stream = stream.map_err(|reason| SourceError::Unreachable(single_line(&protection.redact(&reason))))?;
         let login = protection.credentials(&address.0).map(|account| Arc::new(GatedLogin::new(account, gate)));
         let expected = broker.zip(self.cluster_id.get().cloned());
         let options = ClientOptions {

@@ -45,7 +45,7 @@ pub enum SourceError {
 
 impl SourceError {
     pub(super) fn of_call(error: &CallError, address: &str, protection: &dyn Protection) -> Self {
-        let reason = printable(&protection.redact(&error.to_string()));
+        let reason = single_line(&protection.redact(&error.to_string()));
         match error {
             CallError::Login(LoginError::Handshake { code, .. }) if *code == ErrorCode::IllegalSaslState.code() => {
                 Self::Login(format!("{address} expects no SASL: set security.protocol to PLAINTEXT or SSL"))
@@ -62,6 +62,6 @@ impl SourceError {
 }
 
 /// The beginning of a text, in one line.
-pub(super) fn printable(text: &str) -> String {
+pub(super) fn single_line(text: &str) -> String {
     text.chars().take(REASON_CHARACTERS_MAX).map(|it| if it.is_control() { ' ' } else { it }).collect()
 }

@@ -5,15 +5,14 @@
 //! else may use the reserve: internal topics, transaction markers, metadata, checkpoints, and the files that deletions
 //! write.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dohle_model::TopicPartition;
-use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
+use dohle_model::readable::size;
+use dohle_seams::{DiskSpace, OffloadExt, reserve_bytes};
 
-use crate::directories::hosted_directory::{Checkpoint, HostedDirectory, is_no_space};
+use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::spare_space;
 use crate::leading::append_completion::ProduceError;
 use crate::partition::Partition;
@@ -91,13 +90,6 @@ impl DiskReserve {
         let was_used_up = self.is_used_up.swap(is_used_up, Ordering::Relaxed);
         self.is_short.swap(is_short, Ordering::Relaxed) != is_short || was_used_up != is_used_up
     }
-}
-
-/// A size for people, in the unit that suits it.
-fn size(bytes: u64) -> String {
-    const MB: u64 = 1_000_000;
-    let (unit, name) = if bytes < 1000 * MB { (MB, "MB") } else { (1000 * MB, "GB") };
-    format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit)
 }
 
 impl HostedDirectory {
@@ -256,10 +248,5 @@ mod tests {
         }
         assert!(usable > 2 * GIB * 8 / 10, "{usable} bytes are left");
         assert_eq!(next_sample(space(total, usable), true), SAMPLE_INTERVAL_MAX);
-    }
-
-    #[test]
-    fn sizes_have_a_fitting_unit() {
-        assert_eq!([0, 2_560_000, 3_000_000_000].map(size), ["0.0 MB", "2.5 MB", "3.0 GB"]);
     }
 }

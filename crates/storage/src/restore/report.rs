@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::time::Duration;
 
 use chrono::DateTime;
 use dohle_config::{ServerConfig, TopicConfig};
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::PartitionIndex;
+use dohle_model::readable::{rounded_time, size};
 
 use super::image::replication_factor;
 use super::{OFFSETS_TOPIC, Plan};
 use crate::recover::paused_mirror;
-use crate::size;
 
 const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, "__transaction_state", "__share_group_state"];
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -21,10 +22,8 @@ pub(super) fn time(ms: i64) -> String {
 }
 
 fn time_and_age(ms: i64, now_ms: i64) -> String {
-    let seconds = now_ms.saturating_sub(ms).max(0) / 1000;
-    let units = [(86_400, "days"), (3600, "h"), (60, "min")];
-    let (length, unit) = units.into_iter().find(|(length, _)| seconds >= 2 * length).unwrap_or((1, "s"));
-    format!("{}, {} {unit} ago", time(ms), seconds / length)
+    let seconds = u64::try_from(now_ms.saturating_sub(ms) / 1000).unwrap_or(0);
+    format!("{}, {} ago", time(ms), rounded_time(Duration::from_secs(seconds)))
 }
 
 fn section(out: &mut dyn Write, title: &str, lines: &[String]) -> io::Result<()> {
@@ -77,7 +76,7 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
         for index in 0..plan.partition_count(topic) {
             let survey = plan.partitions.get(&(topic.id, PartitionIndex(index))).cloned().unwrap_or_default();
             let (name, start, end) = (topic.name.as_str(), survey.offsets.start.0, survey.offsets.end.0);
-            let (size, newest) = (size(survey.size_bytes.cast_signed()), survey.newest_ms.map_or("-".to_owned(), time));
+            let (size, newest) = (size(survey.size_bytes), survey.newest_ms.map_or("-".to_owned(), time));
             writeln!(out, "{name:width$}  {index:9}  {start:12}  {end:12}  {size:>6}  {newest}")?;
         }
     }
@@ -99,7 +98,7 @@ fn losses(plan: &Plan, config: &ServerConfig) -> Vec<String> {
         }
     }
     lines.extend(unknown.into_iter().map(|(id, bytes)| {
-        format!("The folder topics/{id} ({}) belongs to no tiered topic of this metadata.", size(bytes.cast_signed()))
+        format!("The folder topics/{id} ({}) belongs to no tiered topic of this metadata.", size(bytes))
     }));
     lines.push(
         "Transactional ids, the progress of share groups, and settings of single brokers or listeners.".to_owned(),

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dohle_client::admin::balance::Journal;
 use dohle_client::admin::{counted, rounded_time};
+use dohle_model::readable::size;
 use tokio::time::Instant;
 
 use super::say;
-use crate::readable::size;
 
 /// How often the progress is printed.
 const REPORT_EVERY: Duration = Duration::from_secs(5);

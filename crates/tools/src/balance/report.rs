@@ -6,21 +6,21 @@ use dohle_balancer::{BrokerState, Goal, Load};
 use dohle_client::Admin;
 use dohle_client::admin::balance::{BalancePlan, PlannedMove};
 use dohle_client::admin::{counted, rounded_time};
+use dohle_model::readable::{size, table};
 
 use super::listed;
 use super::options::Common;
-use crate::readable::{aligned, size};
 
 /// How many moves are listed without `--all`.
 const LISTED_MAX: usize = 20;
 
 pub(super) fn show_plan(plan: &BalancePlan, options: &Common) -> io::Result<()> {
-    let mut text = aligned(&brokers(plan));
+    let mut text = table(&brokers(plan));
     if !plan.moves.is_empty() {
         let shown = if options.all { plan.moves.len() } else { plan.moves.len().min(LISTED_MAX) };
         let mut rows = vec![["PARTITION", "FROM", "TO", "COPIES"].map(str::to_owned).to_vec()];
         rows.extend(plan.moves[..shown].iter().map(row));
-        text += &format!("\n{}", aligned(&rows));
+        text += &format!("\n{}", table(&rows));
         if shown < plan.moves.len() {
             text += &format!("... and {} more, which --all lists.\n", plan.moves.len() - shown);
         }

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorRemark, MirrorState, MirroredTopic, Mirrors};
 use dohle_client::admin::{counted, rounded_time};
+use dohle_model::readable::table;
 
 use super::options::DescribeOptions;
 use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unknown_mirror};
-use crate::readable::aligned;
 use crate::tool::Ended;
 
 pub(super) const HIDDEN_TOPICS: &str = "note: Topics on which you lack the permission Describe are left out.";
@@ -173,7 +173,7 @@ pub(super) fn show_table<const COLUMNS: usize>(
     header: [&str; COLUMNS],
     rows: impl IntoIterator<Item = [String; COLUMNS]>,
 ) -> io::Result<()> {
-    let mut table = vec![header.map(str::to_owned).to_vec()];
-    table.extend(rows.into_iter().map(|row| row.map(plain).to_vec()));
-    if table.len() > 1 { io::stdout().write_all(aligned(&table).as_bytes()) } else { Ok(()) }
+    let mut lines = vec![header.map(str::to_owned).to_vec()];
+    lines.extend(rows.into_iter().map(|row| row.map(plain).to_vec()));
+    if lines.len() > 1 { io::stdout().write_all(table(&lines).as_bytes()) } else { Ok(()) }
 }

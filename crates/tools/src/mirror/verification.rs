@@ -12,12 +12,12 @@ use dohle_client::admin::mirrors::{
     VerificationStep,
 };
 use dohle_config::MirrorConfig;
+use dohle_model::readable::size;
 use tokio::time::timeout;
 
 use super::options::VerifyOptions;
 use super::settings::{self, SERVERS};
 use super::{CLIENT_ID, REPORT_EVERY, plain, say, tell};
-use crate::readable::size;
 use crate::tool::{Ended, Failure, optional_properties, prepare};
 
 /// The exit status if no difference was found, but something was not compared.
