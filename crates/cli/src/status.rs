@@ -106,7 +106,7 @@ async fn with_outage(admin: &Admin, shown: Result<(String, bool), ClientError>) 
     let lines = sentences.lines().map(|sentence| format!("  {}\n", printable(sentence)));
     // The node knows which voters are missing, so its advice replaces the general one.
     let (lines, general) =
-        (lines.collect::<String>(), format!("  {}\n", Finding::NoActiveController { error: None }.advice()));
+        (lines.collect::<String>(), format!("  {}\n", Finding::NoActiveController { error: None }.remedy()));
     let text = match shown {
         Ok((report, _)) if report.contains(&general) => report.replace(&general, &lines),
         Ok((report, _)) => format!("{report}\nthe metadata quorum\n{lines}"),

@@ -98,7 +98,7 @@ fn views() -> Result<()> {
     members::act(&address, "app join alone")?;
     let cause = "is not ready: the source topic app-input does not exist";
     let status = tool("status")?;
-    ensure!(status.contains(&format!("streams group app {cause}")), "{status:#?}");
+    ensure!(status.contains(&format!("note: streams group app {cause} [streams-group-not-ready]")), "{status:#?}");
     shows("/groups/app", &[cause])?;
     members::act(&address, "app leave alone")?;
 

@@ -6,14 +6,14 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use dohle_client::admin::{
-    ClusterClients, GroupLags, HeldPartition, Lag, LagDetail, Rebalance, counted, only, rounded_time,
+    ClusterClients, Finding, GroupLags, HeldPartition, Lag, LagDetail, Rebalance, counted, only, rounded_time,
 };
 use dohle_client::{Admin, ClientError};
 use dohle_model::readable::size;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
-use super::text::{amount, printable, table};
+use super::text::{amount, coded, printable, table};
 
 /// How far back the rebalances of all groups are shown.
 const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
@@ -33,6 +33,13 @@ impl Output {
     pub(super) fn line(&mut self, line: impl Display) {
         self.0.push_str(&printable(&line.to_string()));
         self.0.push('\n');
+    }
+
+    /// Adds a finding with its remedy, as a paragraph.
+    pub(super) fn finding(&mut self, finding: &Finding) {
+        self.paragraph();
+        self.line(coded(finding));
+        self.line(format_args!("  {}", finding.remedy()));
     }
 
     /// Sets what follows apart from what there is.
@@ -159,9 +166,7 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, b
     let mut is_complete = leaderless == 0;
     for (id, lag) in &lags.groups {
         for finding in lag.total().findings() {
-            output.paragraph();
-            output.line(format_args!("{id}: {finding}"));
-            output.line(format_args!("  {}", finding.advice()));
+            output.finding(&finding.about(id));
         }
         if lag.is_lag_omitted {
             output.paragraph();

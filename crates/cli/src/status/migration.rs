@@ -7,7 +7,6 @@ use dohle_client::admin::{
     ClusterHealth, ClusterPrograms, ControllerProgram, ControllerState, Finding, HiddenPart, Program, counted,
 };
 
-use super::report::unknown_transactions;
 use super::steps::{Action, Member, Migration, State, Step, Verdict};
 use super::text::{printable, table};
 
@@ -49,10 +48,10 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
                 | Finding::UnderReplicated(_)
                 | Finding::DirectoryFailed { .. }
                 | Finding::TransactionsStuck(_)
+                | Finding::TransactionsUnknown { .. }
         )
     };
     let mut hazards: Vec<String> = health.findings().into_iter().filter(is_hazard).map(|it| it.to_string()).collect();
-    hazards.extend(unknown_transactions(health));
     if health.hidden.contains(&HiddenPart::Controllers) {
         hazards.push("this user cannot see the controllers, which needs Describe on the cluster".to_owned());
     } else if voters.is_empty() {

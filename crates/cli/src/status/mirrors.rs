@@ -1,7 +1,7 @@
 //! The section of the report about mirrors. `dohle mirror describe` has their details.
 
-use dohle_client::admin::mirrors::{MirrorDescription, MirrorSeverity, MirrorState, Mirrors};
-use dohle_client::admin::{counted, named, rounded_time};
+use dohle_client::admin::mirrors::{MirrorDescription, MirrorState, Mirrors};
+use dohle_client::admin::{named, rounded_time};
 
 use super::explanations::Output;
 use super::text::amount;
@@ -10,16 +10,6 @@ use super::text::amount;
 pub(super) fn section(mirrors: &Mirrors) -> String {
     let mut output = Output::default();
     output.table(["MIRROR", "STATE", "TOPICS", "LAG", "BEHIND", "OFFSETS AGE"], mirrors.by_name.values().map(row));
-    for (name, mirror) in &mirrors.by_name {
-        if !mirror.has_coordinator_answered {
-            output.line(format_args!(
-                "the source and the offsets of {name} are unknown: its coordinator has not answered"
-            ));
-        }
-        if let count @ 1.. = mirror.findings.iter().filter(|it| it.severity == MirrorSeverity::Warning).count() {
-            output.line(format_args!("{name} has {}; see `dohle mirror describe`", counted(count, "warning")));
-        }
-    }
     if !mirrors.read_only_topics.is_empty() {
         let topics = named("topic", &Vec::from_iter(&mirrors.read_only_topics));
         output.line(format_args!("read-only for a cut-over: {topics}"));
@@ -109,7 +99,7 @@ pub(super) mod tests {
         check(
             |it, _| (it.is_coordinator, it.offsets_age_ms, it.coordinating_ms) = (false, -1, -1),
             0,
-            "2 s unknown the source",
+            "2 s unknown note: mirror main has a coordinator that has not answered",
         );
         check(|_, topic| topic.partitions[0].contact_age_ms = 31_000, 1, "main mirroring 1 unknown");
     }

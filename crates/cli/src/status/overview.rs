@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use dohle_client::admin::{ClusterHealth, Finding, HiddenPart};
+use dohle_client::admin::{ClusterHealth, HiddenPart};
 use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
 use super::migration;
-use super::report::{findings, report, unknown_transactions};
+use super::report::{findings, report};
 use super::steps::Migration;
 use super::text::{as_of_now, printable};
 
@@ -45,13 +45,11 @@ impl Overview {
         self.migration.as_ref().map(migration::waiting).unwrap_or_default()
     }
 
-    /// The first reason to wait. A mirror is none, because nodes must be able to restart while its source is down.
+    /// The first reason to wait.
     fn obstacle(&self) -> Option<String> {
         let findings = findings(&self.health, &self.waiting_voters());
-        let finding = findings.iter().find(|it| !matches!(it, Finding::Mirror(_))).map(ToString::to_string);
-        finding
-            .or_else(|| migration::obstacle(self.migration.as_ref()?))
-            .or_else(|| unknown_transactions(&self.health).next())
+        let finding = findings.iter().find(|it| it.code().is_awaited()).map(ToString::to_string);
+        finding.or_else(|| migration::obstacle(self.migration.as_ref()?))
     }
 }
 

@@ -8,17 +8,18 @@ use dohle_client::admin::{BrokerCondition, ClusterHealth, ControllerState, Findi
 use dohle_model::readable::size;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 
-use super::text::{amount, printable, table};
+use super::text::{amount, coded, printable, table};
 
 /// The number of share groups that are shown.
 const SHARE_GROUPS_MAX: usize = 10;
-/// The number of waiting streams groups that are named.
-const STREAMS_GROUPS_MAX: usize = 10;
+/// The number of notes with one code that are shown.
+const NOTES_MAX: usize = 10;
 
 /// Returns the report, and whether all is well. The `waiting` voters are silent as a migration intends.
 /// `builds` has the version and the commit of each broker that has told them.
 pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, waiting: &[i32]) -> (String, bool) {
-    let findings = findings(cluster, waiting);
+    let (findings, others): (Vec<_>, Vec<_>) =
+        findings(cluster, waiting).into_iter().partition(|it| it.code().fails_status());
     let mut text = table(&brokers(cluster));
     if let Some(Ok(quorum)) = &cluster.quorum {
         text.push('\n');
@@ -30,18 +31,6 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
     if let unknown @ 1.. = cluster.unknown_partition_count() {
         let _ = writeln!(text, "the leaders and the in-sync replicas of {} are unknown", counted(unknown, "partition"));
-    }
-    if let Some(finding) = cluster.findings().iter().find(|finding| matches!(finding, Finding::BadlySpread(_))) {
-        let _ = writeln!(text, "{}\n  {}", printable(&finding.to_string()), finding.advice());
-    }
-    if let Some(partitions) = cluster.dependent_on_one_rack() {
-        let line = format!("too few replicas or racks to survive the loss of one rack in {partitions}");
-        let _ = writeln!(text, "{}", printable(&line));
-    }
-    let unreplicated = Vec::from_iter(cluster.unreplicated_internal_topics());
-    if !unreplicated.is_empty() {
-        let _ = writeln!(text, "internal topics with only one replica: {}", unreplicated.join(", "));
-        text.push_str("  The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`.\n");
     }
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in
@@ -60,11 +49,10 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     } else {
         writeln!(text, "{total}: {}", by_state.join(", "))
     };
-    text.push_str(&streams_groups(cluster));
     text.push_str(&share_groups(cluster));
     text.push_str(&super::tiering::section(cluster));
     text.push_str(&super::mirrors::section(&cluster.mirrors));
-    unknown_transactions(cluster).for_each(|line| text.push_str(&format!("{}\n", printable(&line))));
+    text.push_str(&notes(&others));
     if findings.is_empty() {
         text.push_str(if cluster.hidden.is_empty() { "\nno problems\n" } else { "\nno visible problems\n" });
     } else {
@@ -78,22 +66,31 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     (text, findings.is_empty())
 }
 
-/// What is wrong, apart from the silence of the `waiting` voters. A bad spread over racks may be an operator's choice,
-/// and a dead-letter topic is the matter of one group. Neither must fail the scripts that check a working cluster.
+/// All findings, apart from the silence of the `waiting` voters.
 pub(super) fn findings(cluster: &ClusterHealth, waiting: &[i32]) -> Vec<Finding> {
     let mut findings = cluster.findings();
-    findings.retain(|finding| match finding {
-        Finding::ControllerSilent(voter) => !waiting.contains(&voter.id),
-        Finding::BadlySpread(_) | Finding::WrongDeadLetterTopic { .. } => false,
-        _ => true,
-    });
+    findings.retain(|finding| !matches!(finding, Finding::ControllerSilent(voter) if waiting.contains(&voter.id)));
     findings
 }
 
-/// A line for each broker that may have stuck transactions which the findings lack.
-pub(super) fn unknown_transactions(cluster: &ClusterHealth) -> impl Iterator<Item = String> {
-    let silent = cluster.silent_on_transactions.iter();
-    silent.map(|(broker, error)| format!("broker {broker} does not report on transactions: {}", error.message()))
+/// The findings that do not fail the command, by their code.
+fn notes(findings: &[Finding]) -> String {
+    let mut by_code = BTreeMap::<_, Vec<_>>::new();
+    findings.iter().for_each(|finding| by_code.entry(finding.code()).or_default().push(finding));
+    let mut text = String::new();
+    for findings in by_code.values() {
+        let shown = &findings[..findings.len().min(NOTES_MAX)];
+        for same_remedy in shown.chunk_by(|a, b| a.remedy() == b.remedy()) {
+            for finding in same_remedy {
+                let _ = writeln!(text, "{}: {}", finding.severity().name(), coded(finding));
+            }
+            let _ = writeln!(text, "  {}", same_remedy[0].remedy());
+        }
+        if findings.len() > NOTES_MAX {
+            let _ = writeln!(text, "and {}", counted(findings.len() - NOTES_MAX, "more such note"));
+        }
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 fn brokers(cluster: &ClusterHealth) -> Vec<Vec<String>> {
@@ -157,21 +154,7 @@ fn controllers_table(controllers: &[ControllerState], waiting: &[i32]) -> Vec<Ve
     rows
 }
 
-/// Says what streams groups wait for. That is no problem of the cluster, because a new application waits for a moment,
-/// too.
-fn streams_groups(cluster: &ClusterHealth) -> String {
-    let (groups, mut text) = (&cluster.waiting_streams_groups, String::new());
-    for (id, cause) in groups.iter().take(STREAMS_GROUPS_MAX) {
-        let _ = writeln!(text, "{}", printable(&format!("streams group {id} is not ready: {cause}")));
-    }
-    if groups.len() > STREAMS_GROUPS_MAX {
-        let _ = writeln!(text, "and {}", counted(groups.len() - STREAMS_GROUPS_MAX, "more streams group"));
-    }
-    text
-}
-
-/// Shows the share groups that need attention most. A blocking record is no problem of the cluster, because a slow
-/// member causes one, too.
+/// Shows the share groups that need attention most.
 fn share_groups(cluster: &ClusterHealth) -> String {
     let mut groups: Vec<_> = cluster.share_groups.values().collect();
     // Without a backlog from any broker, a group either does not exist, or its coordinator has not answered.
@@ -201,14 +184,6 @@ fn share_groups(cluster: &ClusterHealth) -> String {
             group.redeliveries.to_string(),
             format!("{}{given_up}", group.dead_letters),
         ]);
-        for record in &group.blocking_records {
-            let (topic, partition, offset) = (&record.topic_name, record.partition_index, record.offset);
-            let _ = writeln!(
-                notes,
-                "{}: the record at offset {offset} blocks {topic}-{partition}",
-                printable(&group.group_id)
-            );
-        }
     }
     if groups.len() > SHARE_GROUPS_MAX {
         let _ = writeln!(notes, "and {}", counted(groups.len() - SHARE_GROUPS_MAX, "more share group"));
@@ -217,26 +192,20 @@ fn share_groups(cluster: &ClusterHealth) -> String {
         let groups = counted(partial, "share group");
         let _ = writeln!(notes, "the backlog of {groups} is unknown in some partitions; `dohle status lag` says why");
     }
-    for finding in cluster.findings().iter().filter(|it| matches!(it, Finding::WrongDeadLetterTopic { .. })) {
-        let _ = writeln!(notes, "{}\n  {}", printable(&finding.to_string()), finding.advice());
-    }
-    for broker in &cluster.silent_on_share_groups {
-        let _ = writeln!(notes, "broker {broker} does not report on share groups");
-    }
     let text = if groups.is_empty() { notes } else { table(&rows) + &notes };
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
-/// Lists the causes, each with its advice and its consequences.
+/// Lists the causes, each with its remedy and its consequences.
 fn problems(cluster: &ClusterHealth, findings: &[Finding]) -> String {
     let mut text = "\nproblems\n".to_owned();
     for problem in cluster.problems(findings.to_vec()) {
         for cause in &problem.causes {
-            let _ = writeln!(text, "- {}", printable(&cause.to_string()));
+            let _ = writeln!(text, "- {}", coded(cause));
         }
-        let _ = writeln!(text, "  {}", problem.causes[0].advice());
+        let _ = writeln!(text, "  {}", problem.causes[0].remedy());
         for consequence in &problem.consequences {
-            let _ = writeln!(text, "  as a result, {}", printable(&consequence.to_string()));
+            let _ = writeln!(text, "  as a result, {}", coded(consequence));
         }
     }
     if findings
@@ -352,15 +321,15 @@ no problems
         assert_eq!(
             problems,
             [
-                "broker 2 is down: the controller receives no heartbeats from it",
-                ", no leader for 1 partition: orders-1",
-                ", replicas out of sync in 1 partition: orders-2",
-                ", transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up",
-                "broker 3: log directory /disk2 has failed",
-                "broker 3: the disk of /disk3 is almost full; producers are refused",
-                "controller 3 has been silent for 61 s",
-                "controller 4 has been silent since the active controller was elected",
-                "too few in-sync replicas for acks=all in 1 partition: orders-0",
+                "broker 2 is down: the controller receives no heartbeats from it [broker-down]",
+                ", no leader for 1 partition: orders-1 [no-leader]",
+                ", replicas out of sync in 1 partition: orders-2 [under-replicated]",
+                ", transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up [too-few-brokers]",
+                "broker 3: log directory /disk2 has failed [log-directory-failed]",
+                "broker 3: the disk of /disk3 is almost full; producers are refused [disk-almost-full]",
+                "controller 3 has been silent for 61 s [controller-silent]",
+                "controller 4 has been silent since the active controller was elected [controller-silent]",
+                "too few in-sync replicas for acks=all in 1 partition: orders-0 [under-min-isr]",
             ]
         );
     }
@@ -375,7 +344,10 @@ no problems
         (cluster.brokers[1].state, cluster.brokers[2].state) = (silence(), silence());
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
-        assert_eq!(problems, ["- the state of brokers 2, 3, which do not answer, is unknown: no answer"]);
+        assert_eq!(
+            problems,
+            ["- the state of brokers 2, 3, which do not answer, is unknown: no answer [broker-unreachable]"]
+        );
         assert!(!is_healthy && !text.contains("down") && text.contains("at least 2 groups"), "{text}");
     }
 
@@ -386,7 +358,7 @@ no problems
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy && text.contains("in-sync replicas of 1 partition are unknown"), "{text}");
         assert!(text.contains("\nproblems\n- no active controller"), "{text}");
-        assert!(text.contains("- broker 2 is down: no answer\n  Start a majority"), "{text}");
+        assert!(text.contains("- broker 2 is down: no answer [broker-down]\n  Start a majority"), "{text}");
         assert_eq!(cluster.problems(cluster.findings()).len(), 1, "{text}");
     }
 
@@ -417,11 +389,15 @@ no problems
     fn partition_that_needs_one_rack_is_named_with_a_remedy_if_moves_can_help() {
         let (text, is_healthy) = report(&two_sites(&[&[1, 2, 4, 5], &[1, 2, 3, 4]]), &BTreeMap::new(), &[]);
         assert!(
-            is_healthy && text.contains("one rack would stop 1 partition: orders-1\n  `dohle rebalance`"),
+            is_healthy
+                && text.contains("one rack would stop 1 partition: orders-1 [racks-badly-used]\n  `dohle rebalance`"),
             "{text}"
         );
         let (text, is_healthy) = report(&two_sites(&[&[1, 2, 4, 5], &[1, 2, 4]]), &BTreeMap::new(), &[]);
-        assert!(is_healthy && text.contains("survive the loss of one rack in 1 partition: orders-1\n"), "{text}");
+        assert!(
+            is_healthy && text.contains("survive the loss of one rack in 1 partition: orders-1 [racks-too-few]\n"),
+            "{text}"
+        );
     }
 
     #[test]
@@ -434,7 +410,10 @@ no problems
         };
         let mut cluster = ClusterHealth { partitions: vec![alone("__consumer_offsets"), alone("orders")], ..healthy() };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        assert!(is_healthy && text.contains("internal topics with only one replica: __consumer_offsets\n"), "{text}");
+        assert!(
+            is_healthy && text.contains("internal topics with only one replica: __consumer_offsets [internal"),
+            "{text}"
+        );
         cluster.brokers.truncate(1);
         assert!(!report(&cluster, &BTreeMap::new(), &[]).0.contains("internal topics"));
     }
@@ -463,9 +442,12 @@ SHARE GROUP  BACKLOG  OLDEST   IN FLIGHT  REDELIVERED  DEAD LETTERS
 workers      5        61 s     1          3            4, 2 given up
 mail         900      unknown  0          0            0
 new          unknown  unknown  0          0            0
-workers: the record at offset 17 blocks jobs-0
 the backlog of 1 share group is unknown in some partitions; `dohle status lag` says why
-broker 3 does not report on share groups
+
+note: workers: the record at offset 17 blocks jobs-0 [share-group-blocked]
+  If this lasts, find the member that holds the record. The group goes on once it is accepted or rejected.
+note: broker 3 does not report on share groups [share-groups-unknown]
+  Apache Kafka never does. If it runs Dohle and this lasts, read its log.
 
 no problems
 ";
@@ -478,7 +460,7 @@ no problems
         let group = ShareGroupHealth { group_id: group_id.clone(), dead_letter_topic_problem, ..Default::default() };
         let cluster = ClusterHealth { share_groups: [(group_id, group)].into(), ..healthy() };
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
-        let expected = "\nthe dead-letter topic of workers is wrong: the topic dlq.x does not exist\n  Correct this";
+        let expected = "is wrong: the topic dlq.x does not exist [dead-letter-topic-wrong]\n  Correct this";
         assert!(is_healthy && text.contains(expected), "{text}");
     }
 

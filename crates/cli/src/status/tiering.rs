@@ -52,9 +52,7 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<(Strin
         output.line(topic.map_or_else(|| "no topic is tiered".to_owned(), |name| format!("{name} is not tiered")));
     }
     for finding in storage.findings() {
-        output.paragraph();
-        output.line(&finding);
-        output.line(format_args!("  {}", finding.advice()));
+        output.finding(&finding);
     }
     let (text, has_all_answers) = output.finish(storage.unanswered);
     Ok((text, has_all_answers && is_known && offline == 0))
@@ -172,7 +170,7 @@ mod tests {
         let (text, is_healthy) =
             shown([late, followed()].map(|it| Response { problem: error(), backup_problem: error(), ..with(it) }));
         let problems: Vec<_> = text.lines().filter(|line| line.starts_with("- ")).collect();
-        assert_eq!(problems, ["- brokers 1, 2 cannot use the bucket: refused"]);
+        assert_eq!(problems, ["- brokers 1, 2 cannot use the bucket: refused [bucket-unusable]"]);
         assert!(
             !is_healthy && text.contains("as a result, uploads are overdue in 1 partition of topic orders"),
             "{text}"

@@ -12,7 +12,7 @@ use dohle_protocol::messages::{DescribeGroupLagRequest, DescribeGroupLagResponse
 use futures_util::future::join_all;
 
 use super::own_apis::time_in;
-use super::{Admin, Results, counted};
+use super::{Admin, Finding, FindingCode, Results, counted};
 use crate::cluster::{CoordinatorKind, Route};
 use crate::coordinators::ask_coordinators;
 use crate::errors::ClientError;
@@ -118,9 +118,26 @@ pub enum LagFinding {
 }
 
 impl LagFinding {
+    /// The finding about the group with this id.
+    #[must_use]
+    pub fn about(self, group: &str) -> Finding {
+        Finding::Lag { group: group.to_owned(), finding: self }
+    }
+
+    /// The stable name of its kind.
+    #[must_use]
+    pub fn code(self) -> FindingCode {
+        match self {
+            Self::DeletedUnread(_) => FindingCode::GroupMissedRecords,
+            Self::BeyondEnd(_) => FindingCode::GroupBeyondEnd,
+            Self::Uncommitted(_) => FindingCode::GroupWithoutOffset,
+            Self::Unanswered(_) => FindingCode::GroupLagUnknown,
+        }
+    }
+
     /// What that means, and what an operator can do, in whole sentences.
     #[must_use]
-    pub fn advice(self) -> &'static str {
+    pub fn remedy(self) -> &'static str {
         match self {
             Self::DeletedUnread(_) => {
                 "The count includes the markers of transactions. Raise the topic's retention, or make the group faster. \

@@ -10,7 +10,7 @@ use super::mirrors::{
     MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, MirroredPartition, MirroredTopic, Mirrors,
 };
 use super::phrases::named;
-use super::{Admin, Severity, counted, rounded_time};
+use super::{Admin, Finding, FindingCode, counted, rounded_time};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
@@ -39,15 +39,15 @@ pub enum MirrorTrouble {
     SourceUnusable(String),
     /// These partitions have failed for the same cause.
     Failed {
-        /// Their names.
-        partitions: Vec<String>,
-        /// What has happened to the first one.
-        reason: String,
+        /// Their names, each with what has happened to it.
+        partitions: Vec<(String, String)>,
+        /// The name of the cause.
+        cause: &'static str,
         /// What an operator can do.
         remedy: &'static str,
     },
-    /// These partitions copy nothing although their leaders keep trying, the first one for this reason.
-    Stalled(Vec<String>, String),
+    /// These partitions copy nothing although their leaders keep trying, each for its reason.
+    Stalled(Vec<(String, String)>),
     /// These topics have caught up once, and are now behind by up to this time.
     Behind(Vec<String>, Duration),
     /// The copied offsets have at least this age.
@@ -58,33 +58,64 @@ pub enum MirrorTrouble {
     Incomplete(usize, String),
     /// These topics have been stopping for too long.
     StopHangs(Vec<String>),
-    /// The source has so many offsets beyond the ends of these stopped topics.
-    Uncopied(Vec<String>, i64),
+    /// The source has so many offsets beyond the end of each of these stopped topics.
+    Uncopied(Vec<(String, i64)>),
+    /// The mirror coordinator has so many warnings.
+    Warnings(usize),
+    /// The mirror coordinator has not answered.
+    CoordinatorSilent,
+    /// No leader has answered for these partitions.
+    LeadersSilent(Vec<String>),
 }
 
 impl MirrorFinding {
-    /// Whether clients are affected.
-    #[must_use]
-    pub fn severity(&self) -> Severity {
+    pub(super) fn code(&self) -> FindingCode {
         match self.trouble {
-            MirrorTrouble::Failed { .. } | MirrorTrouble::StopHangs(_) | MirrorTrouble::Uncopied(..) => {
-                Severity::Critical
-            }
-            _ => Severity::Warning,
+            MirrorTrouble::SourceUnusable(_) => FindingCode::MirrorSourceUnusable,
+            MirrorTrouble::Failed { .. } => FindingCode::MirrorFailed,
+            MirrorTrouble::Stalled(_) => FindingCode::MirrorStalled,
+            MirrorTrouble::Behind(..) => FindingCode::MirrorBehind,
+            MirrorTrouble::OffsetsOld(_) => FindingCode::MirrorOffsetsOld,
+            MirrorTrouble::MetadataOld(_) => FindingCode::MirrorMetadataOld,
+            MirrorTrouble::Incomplete(..) => FindingCode::MirrorIncomplete,
+            MirrorTrouble::StopHangs(_) => FindingCode::MirrorStopHangs,
+            MirrorTrouble::Uncopied(..) => FindingCode::MirrorRecordsUncopied,
+            MirrorTrouble::Warnings(_) => FindingCode::MirrorWarnings,
+            MirrorTrouble::CoordinatorSilent => FindingCode::MirrorCoordinatorSilent,
+            MirrorTrouble::LeadersSilent(_) => FindingCode::MirrorLeaderSilent,
         }
     }
 
-    /// What an operator can do, in whole sentences.
+    /// What its line leaves out: the reasons of all partitions, and the counts of all topics.
     #[must_use]
-    pub fn advice(&self) -> &'static str {
+    pub fn details(&self) -> Vec<String> {
+        match &self.trouble {
+            MirrorTrouble::Failed { partitions, cause, .. } => {
+                partitions.iter().map(|(name, reason)| format!("{name} has failed ({cause}). {reason}")).collect()
+            }
+            MirrorTrouble::Stalled(partitions) => {
+                let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+                partitions.iter().for_each(|(name, reason)| by_reason.entry(reason).or_default().push(name));
+                let lines = by_reason.iter().map(|(reason, names)| format!("{}: {reason}", named("partition", names)));
+                if by_reason.len() > 1 { lines.collect() } else { Vec::new() }
+            }
+            MirrorTrouble::Uncopied(topics) => {
+                let line = |(name, count): &(String, i64)| {
+                    format!("{name} is stopped, and lacks {} of the source.", counted(*count, "record"))
+                };
+                topics.iter().map(line).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn remedy(&self) -> &'static str {
         match self.trouble {
             MirrorTrouble::SourceUnusable(_) => {
                 "Check the source, the network and the login. If the source is lost, `dohle mirror stop --force` fails over."
             }
             MirrorTrouble::Failed { remedy, .. } => remedy,
-            MirrorTrouble::Stalled(..) => {
-                "The leaders keep trying. `dohle mirror describe` has the reason of each partition."
-            }
+            MirrorTrouble::Stalled(..) => "The leaders keep trying. Remove the cause, at the source or here.",
             MirrorTrouble::Behind(..) => {
                 "A failover would lose these records. Check the bandwidth, the quotas at the source, and \
                  mirror.replication.throttled.rate."
@@ -93,7 +124,7 @@ impl MirrorFinding {
                 "After a failover, groups would repeat their work since then. Offsets wait for the records, and for \
                  transactions that are open at the source."
             }
-            MirrorTrouble::MetadataOld(_) | MirrorTrouble::Incomplete(..) => {
+            MirrorTrouble::MetadataOld(_) | MirrorTrouble::Incomplete(..) | MirrorTrouble::Warnings(_) => {
                 "`dohle mirror describe` lists all that is left out."
             }
             MirrorTrouble::StopHangs(_) => {
@@ -104,12 +135,14 @@ impl MirrorFinding {
                 "Move the producers that still write to the source, and save these records. `dohle mirror delete` ends \
                  the comparison."
             }
+            MirrorTrouble::CoordinatorSilent | MirrorTrouble::LeadersSilent(_) => {
+                "This is usual just after a start or an election. If it lasts, `dohle status` names the broker."
+            }
         }
     }
 
     /// Whether it ends with another finding.
-    #[must_use]
-    pub fn results_from(&self, cause: &Self) -> bool {
+    pub(super) fn results_from(&self, cause: &Self) -> bool {
         use MirrorTrouble::{Behind, Incomplete, MetadataOld, OffsetsOld, SourceUnusable, Stalled};
         self.mirror == cause.mirror
             && matches!(
@@ -124,11 +157,14 @@ impl fmt::Display for MirrorFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match &self.trouble {
             MirrorTrouble::SourceUnusable(reason) => format!("cannot use its source: {reason}"),
-            MirrorTrouble::Failed { partitions, reason, .. } => {
-                format!("has failed in {}: {reason}", named("partition", partitions))
+            MirrorTrouble::Failed { partitions, .. } => format!("has failed in {}", with_first_reason(partitions)),
+            MirrorTrouble::Stalled(partitions) => format!("copies nothing in {}", with_first_reason(partitions)),
+            MirrorTrouble::Warnings(count) => format!("has {}", counted(*count, "warning")),
+            MirrorTrouble::CoordinatorSilent => {
+                "has a coordinator that has not answered, so its source and its offsets are unknown".to_owned()
             }
-            MirrorTrouble::Stalled(names, reason) => {
-                format!("copies nothing in {}: {reason}", named("partition", names))
+            MirrorTrouble::LeadersSilent(names) => {
+                format!("has no leader that answers in {}", named("partition", names))
             }
             MirrorTrouble::Behind(names, lag) => {
                 format!("is {} behind in {}", rounded_time(*lag), named("topic", names))
@@ -142,16 +178,23 @@ impl fmt::Display for MirrorFinding {
             MirrorTrouble::Incomplete(1, error) => format!("has an error: {error}"),
             MirrorTrouble::Incomplete(count, first) => format!("has {count} errors, such as: {first}"),
             MirrorTrouble::StopHangs(names) => format!("has not finished the stop of {}", named("topic", names)),
-            MirrorTrouble::Uncopied(names, count) => {
+            MirrorTrouble::Uncopied(topics) => {
+                let names: Vec<_> = topics.iter().map(|(name, _)| name).collect();
+                let count = topics.iter().map(|(_, count)| *count).fold(0, i64::saturating_add);
                 format!(
                     "has stopped {}, but the source has up to {}",
-                    named("topic", names),
-                    counted(*count, "more record")
+                    named("topic", &names),
+                    counted(count, "more record")
                 )
             }
         };
         write!(f, "mirror {} {}", self.mirror, text.trim_end_matches('.'))
     }
+}
+
+fn with_first_reason(partitions: &[(String, String)]) -> String {
+    let names: Vec<_> = partitions.iter().map(|(name, _)| name).collect();
+    format!("{}: {}", named("partition", &names), partitions.first().map_or("", |(_, reason)| reason))
 }
 
 impl MirrorDescription {
@@ -177,7 +220,7 @@ impl MirrorDescription {
     /// What is wrong at `now_ms` since 1970, with causes before their consequences. A pause and the first copy are
     /// intended, and so no findings.
     #[must_use]
-    pub fn troubles(&self, now_ms: i64) -> Vec<MirrorFinding> {
+    pub fn findings(&self, now_ms: i64) -> Vec<Finding> {
         let mut troubles = self.failed();
         if self.is_active() {
             let source = self.source_problem.clone().map(MirrorTrouble::SourceUnusable);
@@ -193,18 +236,38 @@ impl MirrorDescription {
         });
         troubles.extend((!hanging.0.is_empty()).then_some(MirrorTrouble::StopHangs(hanging.0)));
         let (names, counts) = self.topics_with(|topic| topic.uncopied_records.filter(|count| *count > 0));
-        troubles.extend(counts.into_iter().reduce(i64::saturating_add).map(|sum| MirrorTrouble::Uncopied(names, sum)));
-        troubles.into_iter().map(|trouble| MirrorFinding { mirror: self.name.clone(), trouble }).collect()
+        troubles.extend((!names.is_empty()).then(|| MirrorTrouble::Uncopied(names.into_iter().zip(counts).collect())));
+        troubles.extend(self.notes());
+        let finding = |trouble| Finding::Mirror(MirrorFinding { mirror: self.name.clone(), trouble });
+        troubles.into_iter().map(finding).collect()
+    }
+
+    fn notes(&self) -> Vec<MirrorTrouble> {
+        let mut notes = Vec::new();
+        if !self.has_coordinator_answered {
+            notes.push(MirrorTrouble::CoordinatorSilent);
+        }
+        let following = self.partitions().filter(|(topic, ..)| self.topics[*topic].follows_source());
+        let silent = following.filter(|(.., partition)| partition.leader_epoch.is_none());
+        let silent: Vec<_> = silent.map(|(topic, index, _)| format!("{topic}-{index}")).collect();
+        if !silent.is_empty() {
+            notes.push(MirrorTrouble::LeadersSilent(silent));
+        }
+        if let count @ 1.. = self.remarks.iter().filter(|it| it.severity == MirrorSeverity::Warning).count() {
+            notes.push(MirrorTrouble::Warnings(count));
+        }
+        notes
     }
 
     fn failed(&self) -> Vec<MirrorTrouble> {
         let mut by_cause = BTreeMap::new();
         for (topic, index, failure) in self.failures() {
-            by_cause.entry(failure.cause).or_insert((failure, Vec::new())).1.push(format!("{topic}-{index}"));
+            let (_, partitions) = by_cause.entry(failure.cause).or_insert((failure, Vec::new()));
+            partitions.push((format!("{topic}-{index}"), failure.message.clone()));
         }
         let troubles = by_cause.into_values().map(|(first, partitions)| MirrorTrouble::Failed {
             partitions,
-            reason: first.message.clone(),
+            cause: first.cause_name(),
             remedy: first.remedy(),
         });
         troubles.collect()
@@ -212,9 +275,9 @@ impl MirrorDescription {
 
     fn stalled(&self) -> Option<MirrorTrouble> {
         let copied = self.partitions().filter(|(topic, ..)| is_mirroring(&self.topics[*topic]));
-        let (reasons, names): (Vec<_>, Vec<_>) =
-            copied.filter_map(|(topic, index, it)| Some((it.stall()?, format!("{topic}-{index}")))).unzip();
-        Some(MirrorTrouble::Stalled(names, reasons.into_iter().next()?))
+        let stalled = copied.filter_map(|(topic, index, it)| Some((format!("{topic}-{index}"), it.stall()?)));
+        let stalled: Vec<_> = stalled.collect();
+        (!stalled.is_empty()).then_some(MirrorTrouble::Stalled(stalled))
     }
 
     fn behind(&self) -> Option<MirrorTrouble> {
@@ -240,7 +303,7 @@ impl MirrorDescription {
     }
 
     fn errors(&self) -> Option<MirrorTrouble> {
-        let errors = || self.findings.iter().filter(|it| it.severity == MirrorSeverity::Error);
+        let errors = || self.remarks.iter().filter(|it| it.severity == MirrorSeverity::Error);
         Some(MirrorTrouble::Incomplete(errors().count(), errors().next()?.message.clone()))
     }
 

@@ -73,7 +73,7 @@ pub use self::dead_letters::{
 pub use self::delegation_tokens::{DelegationToken, NewDelegationToken};
 pub use self::elections::ElectionType;
 pub use self::features::{FeatureLevels, FeatureMetadata, UpgradeType};
-pub use self::findings::{AffectedPartitions, ControllerState, Finding, ReplicaCounts, Severity};
+pub use self::findings::{AffectedPartitions, ControllerState, Finding, FindingCode, ReplicaCounts, Severity, Subject};
 pub use self::group_lag::{GroupLag, GroupLags, Lag, LagDetail, LagFinding, PartitionProgress, TopicLag};
 pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
 pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};

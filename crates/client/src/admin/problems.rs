@@ -1,6 +1,6 @@
 //! Puts findings together by their causes, so that one cause gives one message.
 
-use super::{ClusterHealth, Finding, PartitionHealth, Severity, TieringFinding};
+use super::{ClusterHealth, Finding, FindingCode, PartitionHealth, Severity, Subject};
 
 /// Findings that have one remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,18 +18,24 @@ impl Problem {
         self.causes.iter().chain(&self.consequences).map(Finding::severity).max().unwrap_or(Severity::Unknown)
     }
 
-    /// The brokers at which the causes lie.
+    /// Groups the findings of one mirror or of tiered storage, in their order.
+    #[must_use]
+    pub fn all_of(findings: Vec<Finding>) -> Vec<Self> {
+        group(findings, |_, _| false)
+    }
+
+    /// The brokers whose replicas its causes keep from working.
     fn brokers(&self) -> Vec<i32> {
-        let brokers = self.causes.iter().flat_map(|cause| match cause {
-            Finding::BrokerDown { broker, .. }
-            | Finding::DirectoryFailed { broker, .. }
-            | Finding::DiskAlmostFull { broker, .. } => std::slice::from_ref(broker),
-            Finding::BrokersUnreachable { brokers, .. } | Finding::Tiering(TieringFinding::NoBucket(brokers)) => {
-                &brokers[..]
-            }
-            _ => &[],
+        let takes_replicas = |cause: &&Finding| {
+            use FindingCode::{BrokerDown, BrokerUnreachable, BucketNotSet, DiskAlmostFull, LogDirectoryFailed};
+            matches!(cause.code(), BrokerDown | BrokerUnreachable | LogDirectoryFailed | DiskAlmostFull | BucketNotSet)
+        };
+        let brokers = self.causes.iter().filter(takes_replicas).flat_map(|cause| match cause.subject() {
+            Subject::Brokers(ids) => ids.to_vec(),
+            Subject::LogDirectory { broker, .. } => vec![broker],
+            _ => Vec::new(),
         });
-        brokers.copied().collect()
+        brokers.collect()
     }
 
     fn is_about_absence(&self) -> bool {
@@ -37,24 +43,37 @@ impl Problem {
     }
 }
 
+/// Whether a finding ends with another one, whatever else is known.
+fn results_from(finding: &Finding, cause: &Finding) -> bool {
+    match (cause, finding) {
+        (Finding::Mirror(cause), Finding::Mirror(finding)) => finding.results_from(cause),
+        _ => cause.code() == FindingCode::BucketUnusable && finding.code() == FindingCode::UploadsOverdue,
+    }
+}
+
+fn group(findings: Vec<Finding>, explains: impl Fn(&Problem, &Finding) -> bool) -> Vec<Problem> {
+    let mut problems = Vec::<Problem>::new();
+    for finding in findings {
+        let is_down = |it: &Finding| matches!(it, Finding::BrokerDown { .. } | Finding::NoActiveController { .. });
+        let is_cause = |problem: &Problem| results_from(&finding, &problem.causes[0]) || explains(problem, &finding);
+        if let Some(same) = problems.iter_mut().find(|it| is_down(&finding) && is_down(&it.causes[0])) {
+            // These brokers are often the missing controllers. If they are not, they cannot start without them.
+            let is_first = matches!(finding, Finding::NoActiveController { .. });
+            same.causes.insert(if is_first { 0 } else { same.causes.len() }, finding);
+        } else if let Some(cause) = problems.iter_mut().find(|problem| is_cause(problem)) {
+            cause.consequences.push(finding);
+        } else {
+            problems.push(Problem { causes: vec![finding], consequences: Vec::new() });
+        }
+    }
+    problems
+}
+
 impl ClusterHealth {
     /// Groups some of its [findings](Self::findings), in their order.
     #[must_use]
     pub fn problems(&self, findings: Vec<Finding>) -> Vec<Problem> {
-        let mut problems = Vec::<Problem>::new();
-        for finding in findings {
-            let is_down = |it: &Finding| matches!(it, Finding::BrokerDown { .. } | Finding::NoActiveController { .. });
-            if let Some(same) = problems.iter_mut().find(|it| is_down(&finding) && is_down(&it.causes[0])) {
-                // These brokers are often the missing controllers. If they are not, they cannot start without them.
-                let is_first = matches!(finding, Finding::NoActiveController { .. });
-                same.causes.insert(if is_first { 0 } else { same.causes.len() }, finding);
-            } else if let Some(cause) = problems.iter_mut().find(|problem| self.explains(problem, &finding)) {
-                cause.consequences.push(finding);
-            } else {
-                problems.push(Problem { causes: vec![finding], consequences: Vec::new() });
-            }
-        }
-        problems
+        group(findings, |problem, finding| self.explains(problem, finding))
     }
 
     fn explains(&self, problem: &Problem, finding: &Finding) -> bool {
@@ -63,12 +82,6 @@ impl ClusterHealth {
         let lacks_only_these =
             |it: &PartitionHealth| it.replicas.iter().all(|id| it.isr.contains(id) || brokers.contains(id));
         match finding {
-            Finding::Tiering(TieringFinding::UploadsOverdue(..)) => {
-                matches!(problem.causes[0], Finding::Tiering(TieringFinding::BucketUnusable(..)))
-            }
-            Finding::Mirror(finding) => {
-                matches!(&problem.causes[0], Finding::Mirror(cause) if finding.results_from(cause))
-            }
             _ if brokers.is_empty() => false,
             Finding::ControllerSilent(voter) => problem.is_about_absence() && brokers.contains(&voter.id),
             Finding::TooFewBrokers { requirement, .. } => {

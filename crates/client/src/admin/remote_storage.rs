@@ -8,7 +8,7 @@ use dohle_protocol::messages::describe_remote_storage_response::RemoteEntry;
 use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 
 use super::own_apis::time_in;
-use super::{Admin, Severity, UnansweredBrokers, counted, named};
+use super::{Admin, Finding, FindingCode, Subject, UnansweredBrokers, counted, named};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
@@ -152,7 +152,7 @@ impl RemoteStorage {
 
     /// What is wrong. The other errors of a broker that cannot use the bucket are left out, because they repeat that.
     #[must_use]
-    pub fn findings(&self) -> Vec<TieringFinding> {
+    pub fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         if !self.without_bucket.is_empty() {
             findings.push(TieringFinding::NoBucket(self.without_bucket.clone()));
@@ -171,7 +171,7 @@ impl RemoteStorage {
         }
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
         findings.extend(together(behind).map(|(brokers, reason)| TieringFinding::BackupsBehind(brokers, reason)));
-        findings
+        findings.into_iter().map(Finding::Tiering).collect()
     }
 }
 
@@ -197,18 +197,24 @@ pub enum TieringFinding {
 }
 
 impl TieringFinding {
-    /// Whether clients may be affected.
-    #[must_use]
-    pub fn severity(&self) -> Severity {
+    pub(super) fn code(&self) -> FindingCode {
         match self {
-            Self::NoBucket(_) | Self::BucketUnusable(..) | Self::TopicsFailing(..) => Severity::Critical,
-            Self::UploadsOverdue(..) | Self::BackupsBehind(..) => Severity::Warning,
+            Self::NoBucket(_) => FindingCode::BucketNotSet,
+            Self::BucketUnusable(..) => FindingCode::BucketUnusable,
+            Self::TopicsFailing(..) => FindingCode::TieringFails,
+            Self::UploadsOverdue(..) => FindingCode::UploadsOverdue,
+            Self::BackupsBehind(..) => FindingCode::BackupsBehind,
         }
     }
 
-    /// What an operator can do, in whole sentences.
-    #[must_use]
-    pub fn advice(&self) -> &'static str {
+    pub(super) fn subject(&self) -> Subject<'_> {
+        match self {
+            Self::NoBucket(ids) | Self::BucketUnusable(ids, _) | Self::BackupsBehind(ids, _) => Subject::Brokers(ids),
+            Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => Subject::Topics(names),
+        }
+    }
+
+    pub(super) fn remedy(&self) -> &'static str {
         match self {
             Self::NoBucket(_) => {
                 "Restart with remote.log.storage.system.enable=true and the rsm.config settings of the cluster's bucket."

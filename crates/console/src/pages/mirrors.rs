@@ -6,10 +6,10 @@ use std::cmp::Reverse;
 
 use dohle_client::ClientError;
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorSeverity, MirrorState, Mirrors};
-use dohle_client::admin::{MirrorFinding, Severity};
 use maud::{Markup, html};
 
 use super::brokers::{broker_link, unanswered};
+use super::findings::notices;
 use crate::http::{PageError, PageResult, Request, Route};
 use crate::ui::{self, Column, Listing, Page, Section, Table, Tone};
 
@@ -34,7 +34,7 @@ async fn list(request: Request) -> PageResult {
     let mirrors = describe(&request).await.map_err(|error| PageError::from(error).needing(PERMISSION))?;
     let body = html! {
         (unanswered(&mirrors.unanswered))
-        @for mirror in mirrors.by_name.values() { (notices(&mirror.troubles(request.now_ms()))) }
+        @for mirror in mirrors.by_name.values() { (notices(mirror.findings(request.now_ms()))) }
         (table(&request, &mirrors))
     };
     Ok(Page::new(Section::Mirrors, "Mirrors", ui::refreshing("mirrors", body)).into())
@@ -80,10 +80,7 @@ async fn show(request: Request) -> PageResult {
     let groups = html! { @if let Some(count) = mirror.copied_groups { "of " (ui::count(count, "group")) } };
     let body = html! {
         (unanswered(&mirrors.unanswered))
-        @if !mirror.has_coordinator_answered {
-            (ui::notice(Tone::Warning, "The mirror coordinator has not answered", "The state of the source and the offsets is unknown."))
-        }
-        (notices(&mirror.troubles(request.now_ms())))
+        (notices(mirror.findings(request.now_ms())))
         (ui::figures(html! {
             (ui::figure("Topics", ui::number(mirror.topics.len()), "that you may describe"))
             (ui::figure("Lag", records, "records, counted by offsets"))
@@ -102,20 +99,6 @@ async fn show(request: Request) -> PageResult {
         .into())
 }
 
-/// One notice for each cause.
-fn notices(findings: &[MirrorFinding]) -> Markup {
-    html! {
-        @for cause in findings.iter().filter(|it| !findings.iter().any(|other| it.results_from(other))) {
-            @let tone = if cause.severity() == Severity::Critical { Tone::Bad } else { Tone::Warning };
-            @let consequences = Vec::from_iter(findings.iter().filter(|it| it.results_from(cause)));
-            (ui::notice(tone, ui::capitalized(cause), html! {
-                (ui::prose(cause.advice()))
-                @if !consequences.is_empty() { ul { @for it in &consequences { li { (ui::capitalized(it)) } } } }
-            }))
-        }
-    }
-}
-
 fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
     let (listing, failures) =
         (Listing::prefixed(&request.current_url(), "failed-", ""), Vec::from_iter(mirror.failures()));
@@ -129,7 +112,7 @@ fn failures(request: &Request, mirror: &MirrorDescription) -> Markup {
 
 fn remarks(request: &Request, mirror: &MirrorDescription) -> Markup {
     let (listing, mut remarks) =
-        (Listing::prefixed(&request.current_url(), "findings-", ""), Vec::from_iter(&mirror.findings));
+        (Listing::prefixed(&request.current_url(), "findings-", ""), Vec::from_iter(&mirror.remarks));
     remarks.sort_by_key(|it| Reverse(it.severity));
     let rows = listing.visible(&remarks).iter().map(|it| {
         let tone = match it.severity {

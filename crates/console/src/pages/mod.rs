@@ -4,6 +4,7 @@ mod acls;
 mod brokers;
 mod changes;
 mod clients;
+mod findings;
 mod groups;
 pub(crate) mod login;
 mod mirrors;

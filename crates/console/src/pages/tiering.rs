@@ -1,6 +1,6 @@
 //! The parts of pages that show tiered storage. In a cluster without it, they are all empty.
 
-use dohle_client::admin::{PartitionInfo, RemoteStorage, Severity, TieredAmounts, TieredLog};
+use dohle_client::admin::{PartitionInfo, RemoteStorage, TieredAmounts, TieredLog};
 use dohle_client::{Admin, ClientError};
 use maud::{Markup, html};
 
@@ -26,10 +26,7 @@ pub(super) fn rehearsal(storage: &RemoteStorage) -> Markup {
 pub(super) fn notices(storage: &RemoteStorage) -> Markup {
     html! {
         (rehearsal(storage))
-        @for finding in storage.findings() {
-            @let tone = if finding.severity() == Severity::Critical { Tone::Bad } else { Tone::Warning };
-            (ui::notice(tone, ui::capitalized(&finding), ui::prose(finding.advice())))
-        }
+        (super::findings::notices(storage.findings()))
     }
 }
 

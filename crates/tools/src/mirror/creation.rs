@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{CheckPurpose, MirrorCheck, MirrorSettings, MirrorSeverity};
-use dohle_client::admin::{Execution, UpgradeType, counted, only, rounded_time};
+use dohle_client::admin::{Execution, UpgradeType, counted, only};
 use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
 
 use super::description::{HIDDEN_TOPICS, show_findings};
@@ -45,7 +45,7 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
         let created = mirror.topics.values().filter(|topic| topic.is_settled).count();
         let state = format!("{created} of {} exist.", counted(expected, "topic"));
         let is_complete = mirror.metadata_age.is_some() && created == mirror.topics.len();
-        let has_error = mirror.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
+        let has_error = mirror.remarks.iter().any(|it| it.severity == MirrorSeverity::Error);
         if is_complete && !has_error {
             say(format!("It copies {}. `dohle mirror describe` shows how far it is.", counted(created, "topic")))?;
             if created < expected {
@@ -54,7 +54,7 @@ async fn wait_for_topics(admin: &Admin, name: &str, expected: usize) -> Ended {
             return Ok(ExitCode::SUCCESS);
         }
         if is_complete || !wait.goes_on(std::slice::from_ref(&state)).await {
-            show_findings(&mirror.findings)?;
+            show_findings(&mirror.remarks)?;
             return Err(Failure::text(format!("{state} The mirror keeps trying: see `dohle mirror describe`.")));
         }
     }
@@ -69,7 +69,7 @@ pub(super) async fn pass_check(
 ) -> Result<(String, MirrorCheck), Failure> {
     let check = admin.check_mirror(name, settings, purpose).await?;
     if let Some(id) = &check.source_cluster_id {
-        let round_trip = or_unknown(check.round_trip.map(rounded_time));
+        let round_trip = or_unknown(check.round_trip.map(|time| format!("{} ms", time.as_millis())));
         say(format!("Source: {}, cluster {id}, round trip {round_trip}", check.source_version))?;
         let (topics, partitions) = (counted(check.topic_count, "topic"), counted(check.partition_count, "partition"));
         say(format!("Selected: {topics} with {partitions}, and {}", counted(check.group_count, "group")))?;

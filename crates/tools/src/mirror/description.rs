@@ -6,8 +6,10 @@ use std::process::ExitCode;
 
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirrorRemark, MirrorState, MirroredTopic, Mirrors};
-use dohle_client::admin::{counted, rounded_time};
+use dohle_client::admin::{Finding, FindingCode, Severity, counted, rounded_time};
 use dohle_model::readable::table;
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
 
 use super::options::DescribeOptions;
 use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unknown_mirror};
@@ -137,28 +139,21 @@ fn lag_cells(lag: MirrorLag, follows_source: bool) -> [String; 3] {
 }
 
 fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
-    if let Some(problem) = &mirror.source_problem {
-        say(format!("error: {problem}"))?;
-    }
-    for (topic, index, failure) in mirror.failures() {
-        say(format!("error: {topic}-{index} has failed ({}). {}", failure.cause_name(), failure.message))?;
-        say(format!("  {}", failure.remedy()))?;
-    }
-    // A source that is down gives all partitions the same problem.
-    let mut problems = BTreeMap::<_, Vec<_>>::new();
-    for (topic, index, partition) in mirror.partitions().filter(|(topic, ..)| mirror.topics[*topic].follows_source()) {
-        let silence = partition.leader_epoch.is_none().then_some("No leader has answered.");
-        if let Some(problem) = partition.problem.as_deref().or(silence) {
-            problems.entry(problem).or_default().push(format!("{topic}-{index}"));
+    for finding in mirror.findings(LiveClock.now_ms()) {
+        // These only point to the remarks, which follow in full.
+        if matches!(finding.code(), FindingCode::MirrorIncomplete | FindingCode::MirrorWarnings) {
+            continue;
         }
-    }
-    problems.iter().try_for_each(|(problem, partitions)| say(format!("warning: {}: {problem}", named(partitions))))?;
-    for (name, topic) in &mirror.topics {
-        if let Some(count @ 1..) = topic.uncopied_records {
-            say(format!("warning: {name} is stopped, and lacks {} of the source.", counted(count, "record")))?;
+        // The remarks of brokers have the same words for their severities. Scripts look for a lost source by "error".
+        let is_error = finding.severity() == Severity::Critical || finding.code() == FindingCode::MirrorSourceUnusable;
+        let severity = if is_error { "error" } else { finding.severity().name() };
+        say(format!("{severity}: {finding} [{}]", finding.code().name()))?;
+        if let Finding::Mirror(finding) = &finding {
+            finding.details().iter().try_for_each(|line| say(format!("  {line}")))?;
         }
+        say(format!("  {}", finding.remedy()))?;
     }
-    show_findings(&mirror.findings)
+    show_findings(&mirror.remarks)
 }
 
 /// Prints findings with the errors last, where a terminal still shows them.

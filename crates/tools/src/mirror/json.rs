@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirroredPartition, MirroredTopic, Mirrors};
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
 use serde_json::{Value, json};
 
 pub(super) fn mirrors(mirrors: &Mirrors) -> Value {
@@ -17,9 +19,10 @@ pub(super) fn mirrors(mirrors: &Mirrors) -> Value {
 }
 
 fn mirror(mirror: &MirrorDescription) -> Value {
-    let findings = mirror.findings.iter().map(
+    let findings = mirror.remarks.iter().map(
         |it| json!({ "severity": it.severity.name(), "topic": it.topic, "group": it.group, "message": it.message }),
     );
+    let codes: Vec<_> = mirror.findings(LiveClock.now_ms()).iter().map(|it| it.code().name()).collect();
     let fields = json!({
         "name": mirror.name,
         "state": mirror.state_name(),
@@ -32,6 +35,7 @@ fn mirror(mirror: &MirrorDescription) -> Value {
         "metadata_age_ms": milliseconds(mirror.metadata_age),
         "failed_partitions": mirror.failures().count(),
         "findings": mirror.has_coordinator_answered.then(|| Value::from_iter(findings)),
+        "finding_codes": codes,
         "topics": topics(&mirror.topics),
     });
     with_lag(fields, mirror.lag())

@@ -37,7 +37,7 @@ pub struct MirrorDescription {
     pub source_cluster_id: String,
     /// The broker that copies metadata and offsets.
     pub coordinator: Option<i32>,
-    /// Whether that has answered. If not, the ages, the groups and the findings are unknown.
+    /// Whether that has answered. If not, the ages, the groups and the remarks are unknown.
     pub has_coordinator_answered: bool,
     /// For how long the coordinator has been copying this mirror.
     pub coordinating_time: Option<Duration>,
@@ -52,7 +52,7 @@ pub struct MirrorDescription {
     /// The number of groups whose offsets are copied.
     pub copied_groups: Option<i32>,
     /// What the coordinator leaves out, or cannot do.
-    pub findings: Vec<MirrorRemark>,
+    pub remarks: Vec<MirrorRemark>,
     /// Its topics in all states, as far as the client may describe them.
     pub topics: BTreeMap<String, MirroredTopic>,
 }
@@ -188,7 +188,7 @@ impl MirrorDescription {
             offsets_age: time_in(mirror.offsets_age_ms),
             metadata_age: time_in(mirror.metadata_age_ms),
             copied_groups: (mirror.offsets_age_ms >= 0).then_some(mirror.copied_groups),
-            findings: findings.collect(),
+            remarks: findings.collect(),
             topics: BTreeMap::new(),
         }
     }

@@ -117,11 +117,11 @@ fn findings(group: &Group<'_>, deliveries: Option<&Result<ShareDeliveries, Clien
                 // The frame has the cause.
                 LagFinding::Unanswered(_) if group.request.is_in_doubt() => {},
                 LagFinding::Unanswered(_) => {
-                    (ui::notice(Tone::Warning, ui::capitalized(finding), html! {
-                        (finding.advice()) " The " (ui::link(group.request.url(&[]), "overview")) " says why."
+                    (ui::notice(Tone::Warning, headline(finding), html! {
+                        (finding.remedy()) " The " (ui::link(group.request.url(&[]), "overview")) " says why."
                     }))
                 },
-                _ => { (ui::notice(Tone::Warning, ui::capitalized(finding), finding.advice())) },
+                _ => { (ui::notice(Tone::Warning, headline(finding), finding.remedy())) },
             }
         }
         @if waiting > 0 && !group.lag.is_share_group() {
@@ -141,6 +141,11 @@ fn findings(group: &Group<'_>, deliveries: Option<&Result<ShareDeliveries, Clien
             None => {},
         }
     }
+}
+
+/// The finding with a capital letter, and its code as a tooltip.
+fn headline(finding: LagFinding) -> Markup {
+    html! { span title=(finding.code().name()) { (ui::capitalized(finding)) } }
 }
 
 fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup {

@@ -4,79 +4,57 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BrokerCondition, BrokerHealth, ClusterHealth, ControllerState, Finding, LogDirDescription, Reassignments, Severity,
-    TieringFinding,
+    BrokerCondition, BrokerHealth, ClusterHealth, ControllerState, Finding, FindingCode, LogDirDescription, Problem,
+    Reassignments, Severity, Subject,
 };
 use maud::{Markup, html};
 
 use super::activity::Activity;
 use crate::http::Request;
 use crate::pages::brokers::condition_badge;
+use crate::pages::findings;
 use crate::ui::{self, Column, Table, Tone};
 
 /// The number of moves that are listed.
 const MOVES_MAX: usize = 10;
+/// The number of notes that are shown.
+const NOTES_MAX: usize = 5;
 
-/// What is wrong and what to do, with one notice for each cause.
+/// What is wrong and what to do, with one notice for each cause, and then the notes.
 pub(super) fn findings(request: &Request, cluster: &ClusterHealth) -> Markup {
     let problems = cluster.problems(cluster.findings());
+    let (notes, problems): (Vec<_>, Vec<_>) = problems.iter().partition(|it| it.severity() == Severity::Note);
+    let notice = |problem: &Problem| {
+        let link = problem.causes.iter().chain(&problem.consequences).find_map(|it| details(request, it));
+        findings::notice(problem, link)
+    };
     html! {
-        @for problem in &problems {
-            @let tone = if problem.severity() == Severity::Critical { Tone::Bad } else { Tone::Warning };
-            @let mut links = problem.causes.iter().chain(&problem.consequences).filter_map(|it| details(request, it));
-            (ui::notice(
-                tone,
-                html! { @for (index, cause) in problem.causes.iter().enumerate() { @if index > 0 { br; } (headline(cause)) } },
-                html! {
-                    (ui::prose(problem.causes[0].advice())) @if let Some(link) = links.next() { " " (link) }
-                    @if !problem.consequences.is_empty() { ul { @for it in &problem.consequences { li { (headline(it)) } } } }
-                },
-            ))
-        }
+        @for problem in &problems { (notice(problem)) }
         @if problems.is_empty() && cluster.hidden.is_empty() { (ui::notice(Tone::Good, "The cluster is healthy", "")) }
         @else if problems.is_empty() {
             (ui::notice(Tone::Neutral, "No problem is visible to you", "The state of what you may not see is unknown."))
         }
-    }
-}
-
-/// The finding with a capital letter. Its list of partitions recedes.
-fn headline(finding: &Finding) -> Markup {
-    let text = ui::capitalized(finding);
-    let has_list = matches!(
-        finding,
-        Finding::NoLeader(_) | Finding::UnderMinIsr(_) | Finding::UnderReplicated(_) | Finding::BadlySpread(_)
-    );
-    match text.split_once(": ").filter(|_| has_list) {
-        Some((problem, partitions)) => html! { (problem) ": " (ui::muted(partitions)) },
-        None => html! { (text) },
+        @for note in notes.iter().take(NOTES_MAX) { (notice(note)) }
+        @if notes.len() > NOTES_MAX {
+            (ui::notice(Tone::Neutral, ui::count(notes.len() - NOTES_MAX, "more note"), ui::prose("`dohle status` shows more.")))
+        }
     }
 }
 
 /// A link to the page that says more.
 fn details(request: &Request, finding: &Finding) -> Option<Markup> {
     let brokers = request.url(&["brokers"]);
-    Some(match finding {
-        Finding::DirectoryFailed { broker, .. } | Finding::DiskAlmostFull { broker, .. } => {
-            ui::link(brokers.join(broker), "Show the broker")
+    Some(match (finding.code(), finding.subject()) {
+        (FindingCode::RacksBadlyUsed, _) => ui::link(brokers.with("view", "balance"), "Show the plan"),
+        (FindingCode::RacksTooFew | FindingCode::InternalTopicUnreplicated, _) => return None,
+        (FindingCode::BucketNotSet | FindingCode::BucketUnusable | FindingCode::BackupsBehind, _) => {
+            ui::link(brokers, "Show the brokers")
         }
-        Finding::UnderMinIsr(_) | Finding::UnderReplicated(_) | Finding::NoLeader(_) => {
-            ui::link(brokers.with("view", "replicas"), "Show the replicas")
-        }
-        Finding::BadlySpread(_) => ui::link(brokers.with("view", "balance"), "Show the plan"),
-        Finding::Tiering(TieringFinding::TopicsFailing(..) | TieringFinding::UploadsOverdue(..)) => {
-            ui::link(request.url(&["topics"]).with("view", "unhealthy"), "Show the topics")
-        }
-        Finding::Tiering(_) => ui::link(brokers, "Show the brokers"),
-        Finding::Mirror(finding) => ui::link(request.url(&["mirrors", &finding.mirror]), "Show the mirror"),
-        Finding::BrokerDown { .. }
-        | Finding::BrokersUnreachable { .. }
-        | Finding::ReportMissing { .. }
-        | Finding::NoActiveController { .. }
-        | Finding::ControllerSilent(_)
-        | Finding::TransactionsStuck(_)
-        | Finding::WrongDeadLetterTopic { .. }
-        | Finding::TooFewBrokers { .. } => return None,
+        (_, Subject::LogDirectory { broker, .. }) => ui::link(brokers.join(broker), "Show the broker"),
+        (_, Subject::Partitions(_)) => ui::link(brokers.with("view", "replicas"), "Show the replicas"),
+        (_, Subject::Topics(_)) => ui::link(request.url(&["topics"]).with("view", "unhealthy"), "Show the topics"),
+        (_, Subject::Mirror(name)) => ui::link(request.url(&["mirrors", name]), "Show the mirror"),
+        _ => return None,
     })
 }
 

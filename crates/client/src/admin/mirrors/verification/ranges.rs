@@ -152,7 +152,7 @@ impl Verification<'_> {
 /// Whether a partition has not reached an offset, and will by itself.
 fn is_approaching(mirror: &MirrorDescription, (topic, index): &PartitionName, goal: i64) -> bool {
     let Some(MirroredTopic { state, partitions, is_settled, .. }) = mirror.topics.get(topic) else {
-        let is_refused = mirror.findings.iter().any(|it| it.topic.as_ref() == Some(topic));
+        let is_refused = mirror.remarks.iter().any(|it| it.topic.as_ref() == Some(topic));
         return mirror.state == Some(MirrorState::Mirroring) && !is_refused;
     };
     // After a reversal, a log may be long enough although its truncation is still to come.

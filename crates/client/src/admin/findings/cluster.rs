@@ -1,0 +1,249 @@
+//! Derives the findings of a cluster from what its nodes have answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use dohle_balancer::Racks;
+use dohle_model::{BrokerId, TopicName};
+use dohle_seams::reserve_bytes;
+
+use super::{AffectedPartitions, Finding, NAMED_MAX};
+use crate::admin::{
+    BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HiddenPart, Liveness, LogDirDescription, PartitionHealth,
+    QuorumInfo,
+};
+use crate::cluster::Node;
+
+/// A controller that has been silent for longer is reported. It normally answers many times a second.
+const SILENT_MAX: Duration = Duration::from_secs(2);
+
+/// A voter of the metadata quorum, compared with its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ControllerState {
+    /// Its id.
+    pub id: i32,
+    /// Whether it leads.
+    pub is_active: bool,
+    /// The number of entries of the metadata log that it lacks.
+    pub entries_behind: i64,
+    /// The time since the active controller last heard from it. `None` if it has not since it became active.
+    pub silence: Option<Duration>,
+}
+
+/// The number of partitions on a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaCounts {
+    /// The partitions that it leads.
+    pub leaders: usize,
+    /// The partitions of which it has a replica.
+    pub replicas: usize,
+    /// Those of its replicas that are not in sync.
+    pub out_of_sync: usize,
+}
+
+/// Names the part, and the permission that it needs.
+impl fmt::Display for HiddenPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LogDirs => "log directories: needs Describe on the cluster",
+            Self::Controllers => "controllers: needs Describe on the cluster",
+            Self::ShareGroups => "the work of share groups: needs Describe on the cluster",
+            Self::Mirrors => "mirrors, if there are any: needs Describe on the cluster",
+            Self::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
+            Self::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
+        })
+    }
+}
+
+impl ControllerState {
+    /// Whether the active controller has not heard from it for too long.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        !self.is_active && self.silence.is_none_or(|time| time > SILENT_MAX)
+    }
+}
+
+impl QuorumInfo {
+    /// The voters, compared with the leader.
+    #[must_use]
+    pub fn controllers(&self) -> Vec<ControllerState> {
+        let leader = self.leader().cloned().unwrap_or_default();
+        let controllers = self.voters.iter().map(|voter| ControllerState {
+            id: voter.replica_id,
+            is_active: voter.replica_id == self.leader_id,
+            entries_behind: (leader.log_end_offset - voter.log_end_offset).max(0),
+            silence: (voter.last_fetch_timestamp >= 0).then(|| {
+                let milliseconds = leader.last_fetch_timestamp - voter.last_fetch_timestamp;
+                Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0))
+            }),
+        });
+        controllers.collect()
+    }
+}
+
+impl LogDirDescription {
+    /// Whether less than the reserve is free, so that a broker of Dohle refuses records.
+    #[must_use]
+    pub fn is_almost_full(&self) -> bool {
+        self.usable_bytes.zip(self.total_bytes).is_some_and(|(free, total)| free < reserve_bytes(total))
+    }
+}
+
+pub(in crate::admin) fn racks<'a>(nodes: impl Iterator<Item = &'a Node>) -> Racks<'a> {
+    Racks::new(nodes.map(|node| (BrokerId(node.id), node.rack.as_deref())))
+}
+
+impl PartitionHealth {
+    pub(in crate::admin) fn is_under_min_isr(&self) -> bool {
+        self.leader.is_some() && self.isr.len() < self.min_isr
+    }
+
+    /// Whether it has enough in-sync replicas, but not all.
+    pub(in crate::admin) fn is_under_replicated(&self) -> bool {
+        self.leader.is_some() && (self.min_isr..self.replicas.len()).contains(&self.isr.len())
+    }
+
+    /// Whether it would take records with `acks=all` after the loss of any rack. A cluster with one rack is not meant
+    /// to.
+    fn survives_rack(&self, racks: &Racks<'_>) -> bool {
+        racks.count() < 2 || self.can_lose(racks.spread(self.replicas.iter().copied().map(BrokerId)))
+    }
+
+    fn could_survive_rack(&self, racks: &Racks<'_>) -> bool {
+        self.can_lose(racks.best_spread(self.replicas.iter().copied().map(BrokerId)))
+    }
+
+    fn can_lose(&self, replicas: usize) -> bool {
+        self.replicas.len() >= replicas + self.min_isr.max(1)
+    }
+}
+
+impl ClusterHealth {
+    /// All findings, as far as the client may see them: first about brokers, then about controllers, partitions,
+    /// transactions, groups, settings and mirrors.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        let liveness = self.liveness();
+        let mut findings = liveness.findings_of_brokers();
+        findings.extend(self.findings_in_brokers());
+        findings.extend(self.remote_storage.findings());
+        findings.extend(liveness.finding_of_quorum());
+        let controllers = self.quorum.iter().flatten().flat_map(QuorumInfo::controllers);
+        findings.extend(controllers.filter(ControllerState::is_silent).map(Finding::ControllerSilent));
+        findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
+        findings.extend(self.affected(PartitionHealth::is_under_min_isr).map(Finding::UnderMinIsr));
+        findings.extend(self.affected(PartitionHealth::is_under_replicated).map(Finding::UnderReplicated));
+        let racks = racks(self.brokers.iter().map(|broker| &broker.node));
+        let badly_spread = self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
+        findings.extend(badly_spread.map(Finding::BadlySpread));
+        let depending = self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
+        findings.extend(depending.map(Finding::DependsOnOneRack));
+        findings.extend(self.unreplicated_internal_topics());
+        if !self.stuck_transactions.is_empty() {
+            findings.push(Finding::TransactionsStuck(self.stuck_transactions.clone()));
+        }
+        for (broker, error) in &self.silent_on_transactions {
+            findings.push(Finding::TransactionsUnknown { broker: *broker, reason: error.message() });
+        }
+        findings.extend(self.findings_in_groups());
+        let up = self.brokers.iter().filter(|it| liveness.condition(it.node.id) != BrokerCondition::Down).count();
+        let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
+        findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));
+        let mirrors = self.mirrors.by_name.values();
+        findings.extend(mirrors.flat_map(|mirror| mirror.findings(self.examined_at_ms)));
+        findings
+    }
+
+    /// Which of its nodes have answered.
+    #[must_use]
+    pub fn liveness(&self) -> Liveness {
+        let brokers = self.brokers.iter().map(|it| (it.node.clone(), it.state.as_ref().err().cloned()));
+        Liveness { id: self.id.clone(), brokers: brokers.collect(), quorum: self.quorum.clone() }
+    }
+
+    /// The number of partitions whose leaders and in-sync replicas are not known, whatever the metadata says.
+    #[must_use]
+    pub fn unknown_partition_count(&self) -> usize {
+        let liveness = self.liveness();
+        self.partitions.iter().filter(|partition| !liveness.confirms(&partition.isr)).count()
+    }
+
+    /// Whether every group has a coordinator, and every coordinator has listed its groups.
+    #[must_use]
+    pub fn has_all_groups(&self) -> bool {
+        let has_listed = |state: &Result<BrokerState, BrokerDown>| match state {
+            Ok(state) => state.failure.is_none(),
+            Err(down) => matches!(down, BrokerDown::Fenced),
+        };
+        self.brokers.iter().all(|broker| has_listed(&broker.state))
+            && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
+    }
+
+    fn unreplicated_internal_topics(&self) -> Option<Finding> {
+        if self.brokers.len() < 3 {
+            return None;
+        }
+        let unreplicated = self.partitions.iter().filter(|partition| partition.replicas.len() == 1);
+        let topics: BTreeSet<&str> = unreplicated.map(|partition| partition.topic.as_str()).collect();
+        let internal = topics.into_iter().filter(|topic| TopicName::from(*topic).is_internal());
+        let internal: Vec<String> = internal.map(str::to_owned).collect();
+        (!internal.is_empty()).then_some(Finding::UnreplicatedInternalTopics(internal))
+    }
+
+    fn findings_in_groups(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (group, health) in &self.share_groups {
+            if !health.dead_letter_topic_problem.is_empty() {
+                let reason = health.dead_letter_topic_problem.clone();
+                findings.push(Finding::WrongDeadLetterTopic { group: group.clone(), reason });
+            }
+            if !health.blocking_records.is_empty() {
+                let records = health.blocking_records.iter();
+                let records = records.map(|it| ((it.topic_name.clone(), it.partition_index), it.offset)).collect();
+                findings.push(Finding::ShareGroupBlocked { group: group.clone(), records });
+            }
+        }
+        findings
+            .extend(self.silent_on_share_groups.iter().map(|broker| Finding::ShareGroupsUnknown { broker: *broker }));
+        for (group, cause) in &self.waiting_streams_groups {
+            findings.push(Finding::StreamsGroupNotReady { group: group.clone(), cause: cause.clone() });
+        }
+        findings
+    }
+
+    /// The partitions of each broker that has any.
+    #[must_use]
+    pub fn replica_counts(&self) -> BTreeMap<i32, ReplicaCounts> {
+        let mut by_broker = BTreeMap::<i32, ReplicaCounts>::new();
+        for partition in &self.partitions {
+            for broker in &partition.replicas {
+                let counts = by_broker.entry(*broker).or_default();
+                counts.leaders += usize::from(partition.leader == Some(*broker));
+                counts.replicas += 1;
+                counts.out_of_sync += usize::from(!partition.isr.contains(broker));
+            }
+        }
+        by_broker
+    }
+
+    /// What the brokers that are up report about themselves.
+    fn findings_in_brokers(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (broker, state) in self.brokers.iter().filter_map(|it| Some((it.node.id, it.state.as_ref().ok()?))) {
+            let failed = state.log_dirs.iter().filter(|directory| directory.error.is_some());
+            findings.extend(failed.map(|it| Finding::DirectoryFailed { broker, path: it.path.clone() }));
+            let full = state.log_dirs.iter().filter(|directory| directory.is_almost_full());
+            findings.extend(full.map(|it| Finding::DiskAlmostFull { broker, path: it.path.clone() }));
+            findings
+                .extend(state.failure.iter().map(|error| Finding::ReportMissing { broker, reason: error.message() }));
+        }
+        findings
+    }
+
+    fn affected(&self, is_affected: impl Fn(&PartitionHealth) -> bool) -> Option<AffectedPartitions> {
+        let affected = || self.partitions.iter().filter(|partition| is_affected(partition));
+        let first: Vec<_> = affected().take(NAMED_MAX).map(|it| (it.topic.clone(), it.index)).collect();
+        (!first.is_empty()).then(|| AffectedPartitions { count: affected().count(), first })
+    }
+}

@@ -1,0 +1,156 @@
+//! The codes of all findings. A code decides how severe its finding is, and what it does to `dohle status`.
+//!
+//! Scripts and alerts refer to the codes, so a released one keeps its name.
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The cluster works as its operator has set it up, or the trouble is that of one application.
+    Note,
+    /// It is not known whether all is well.
+    Unknown,
+    /// Clients still work, but the cluster survives fewer failures than planned.
+    Warning,
+    /// Some requests of clients fail.
+    Critical,
+}
+
+impl Severity {
+    /// Its name in lower case.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Note => "note",
+            Self::Unknown => "unknown",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// What a finding does to `dohle status`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// The command fails, and `--wait` waits. Rolling restarts rely on that, so a new finding gets this effect only if
+    /// waiting cures it.
+    FailsAndWaits,
+    /// Nodes must be able to restart meanwhile, for example while the source of a mirror is down.
+    Fails,
+    /// A restart is not known to be safe, but nothing is known to be wrong.
+    Waits,
+    None,
+}
+
+macro_rules! finding_codes {
+    ($($variant:ident = $name:literal, $severity:ident, $effect:ident;)*) => {
+        /// The kind of a [`Finding`](super::Finding).
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum FindingCode {
+            $(#[doc = concat!("`", $name, "`")] $variant,)*
+        }
+
+        impl FindingCode {
+            /// All codes, in the order of the manual.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            /// The code as it is printed.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// Whether clients are affected.
+            #[must_use]
+            pub fn severity(self) -> Severity {
+                match self { $(Self::$variant => Severity::$severity,)* }
+            }
+
+            fn effect(self) -> Effect {
+                match self { $(Self::$variant => Effect::$effect,)* }
+            }
+        }
+    };
+}
+
+finding_codes! {
+    BrokerDown = "broker-down", Warning, FailsAndWaits;
+    BrokerUnreachable = "broker-unreachable", Unknown, FailsAndWaits;
+    BrokerReportMissing = "broker-report-missing", Unknown, FailsAndWaits;
+    LogDirectoryFailed = "log-directory-failed", Warning, FailsAndWaits;
+    DiskAlmostFull = "disk-almost-full", Critical, FailsAndWaits;
+    NoActiveController = "no-active-controller", Critical, FailsAndWaits;
+    ControllerSilent = "controller-silent", Warning, FailsAndWaits;
+    NoLeader = "no-leader", Critical, FailsAndWaits;
+    UnderMinIsr = "under-min-isr", Critical, FailsAndWaits;
+    UnderReplicated = "under-replicated", Warning, FailsAndWaits;
+    TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
+    TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
+    TransactionsUnknown = "transactions-unknown", Unknown, Waits;
+    BucketNotSet = "bucket-not-set", Critical, FailsAndWaits;
+    BucketUnusable = "bucket-unusable", Critical, FailsAndWaits;
+    TieringFails = "tiering-fails", Critical, FailsAndWaits;
+    UploadsOverdue = "uploads-overdue", Warning, FailsAndWaits;
+    BackupsBehind = "backups-behind", Warning, FailsAndWaits;
+    MirrorSourceUnusable = "mirror-source-unusable", Warning, Fails;
+    MirrorFailed = "mirror-failed", Critical, Fails;
+    MirrorStalled = "mirror-stalled", Warning, Fails;
+    MirrorBehind = "mirror-behind", Warning, Fails;
+    MirrorOffsetsOld = "mirror-offsets-old", Warning, Fails;
+    MirrorMetadataOld = "mirror-metadata-old", Warning, Fails;
+    MirrorIncomplete = "mirror-incomplete", Warning, Fails;
+    MirrorStopHangs = "mirror-stop-hangs", Critical, Fails;
+    MirrorRecordsUncopied = "mirror-records-uncopied", Critical, Fails;
+    MirrorWarnings = "mirror-warnings", Note, None;
+    MirrorCoordinatorSilent = "mirror-coordinator-silent", Note, None;
+    MirrorLeaderSilent = "mirror-leader-silent", Note, None;
+    RacksBadlyUsed = "racks-badly-used", Note, None;
+    RacksTooFew = "racks-too-few", Note, None;
+    InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
+    DeadLetterTopicWrong = "dead-letter-topic-wrong", Note, None;
+    ShareGroupBlocked = "share-group-blocked", Note, None;
+    ShareGroupsUnknown = "share-groups-unknown", Note, None;
+    StreamsGroupNotReady = "streams-group-not-ready", Note, None;
+    GroupMissedRecords = "group-missed-records", Note, None;
+    GroupBeyondEnd = "group-beyond-end", Note, None;
+    GroupWithoutOffset = "group-without-offset", Note, None;
+    GroupLagUnknown = "group-lag-unknown", Note, None;
+}
+
+impl FindingCode {
+    /// Whether `dohle status` exits with 1.
+    #[must_use]
+    pub fn fails_status(self) -> bool {
+        matches!(self.effect(), Effect::FailsAndWaits | Effect::Fails)
+    }
+
+    /// Whether `dohle status --wait` waits for its end.
+    #[must_use]
+    pub fn is_awaited(self) -> bool {
+        matches!(self.effect(), Effect::FailsAndWaits | Effect::Waits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_note_has_no_effect() {
+        for code in FindingCode::ALL {
+            assert_eq!(code.severity() == Severity::Note, !code.fails_status() && !code.is_awaited(), "{code:?}");
+        }
+    }
+
+    /// The manual is what keeps a code's name, severity and effect from changing unnoticed.
+    #[test]
+    fn manual_has_each_code_with_its_severity_and_its_effect() {
+        let manual = include_str!("../../../../../docs/findings.md");
+        let yes_or_no = |holds| if holds { "yes" } else { "no" };
+        for code in FindingCode::ALL {
+            let (fails, waits) = (yes_or_no(code.fails_status()), yes_or_no(code.is_awaited()));
+            let row = format!("| `{}` | {} | {fails} | {waits} |", code.name(), code.severity().name());
+            assert!(manual.contains(&row), "docs/findings.md lacks {row}");
+        }
+        assert_eq!(manual.matches("\n| `").count(), FindingCode::ALL.len());
+    }
+}
