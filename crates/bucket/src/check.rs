@@ -35,7 +35,7 @@ struct Probe<'a> {
 impl Probe<'_> {
     fn unfit(&self, fault: &str) -> BucketError {
         let Self { bucket, key } = self;
-        BucketError::Failed(format!(
+        BucketError::Unsuitable(format!(
             "{bucket} {fault}, as the object {key} shows: use a store with consistent reads and conditional writes"
         ))
     }

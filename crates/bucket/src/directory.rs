@@ -78,7 +78,13 @@ impl DirectoryBucket {
         let result = timeout(SILENCE_MAX, running).await;
         result
             .unwrap_or_else(|_| Err(io::Error::other(format!("the disk has not answered for {SILENCE_MAX:?}"))))
-            .map_err(|error| BucketError::Failed(format!("cannot {action} {self}/{key}: {error}")))
+            .map_err(|error| {
+                let text = format!("cannot {action} {self}/{key}: {error}");
+                match error.kind() {
+                    ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => BucketError::Denied(text),
+                    _ => BucketError::Unavailable(text),
+                }
+            })
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) fn is_valid(key: &str) -> bool {
 /// The key below a prefix, which may be empty.
 pub(crate) fn of_object(prefix: &str, key: &str) -> Result<String, BucketError> {
     if !is_valid(key) {
-        return Err(BucketError::Failed(format!("{key:?} is no valid key of an object")));
+        return Err(BucketError::Unsuitable(format!("{key:?} is no valid key of an object")));
     }
     Ok(if prefix.is_empty() { key.to_owned() } else { format!("{prefix}/{key}") })
 }

@@ -52,15 +52,30 @@ pub struct Listing {
     pub objects: Vec<String>,
 }
 
-/// Why an operation has failed. A write may have been applied nevertheless, or may still be applied later.
+/// Why an operation has failed, in words for an operator and without secrets. A write may have been applied
+/// nevertheless, or may still be applied later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BucketError {
     /// The object does not have the expected version. A write that was retried can conflict with itself.
     #[error("{0} was changed by another writer")]
     Conflict(String),
-    /// Any other failure, in words for an operator and without secrets.
+    /// The store does not accept the credentials, or they lack a right.
     #[error("{0}")]
-    Failed(String),
+    Denied(String),
+    /// The bucket, the endpoint, the region or the key is wrong, or the store lacks what Dohle needs.
+    #[error("{0}")]
+    Unsuitable(String),
+    /// The store has not answered, is busy, or has failed in a way that may pass.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl BucketError {
+    /// Whether the same operation may succeed soon, without an operator.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
 }
 
 /// An object store. Keys and folders consist of ASCII letters, digits and `-_.`, with `/` between their parts and at

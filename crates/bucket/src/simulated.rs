@@ -223,7 +223,7 @@ impl SimulatedBucket {
 }
 
 fn failed<T>(what: &str) -> Result<T, BucketError> {
-    Err(BucketError::Failed(format!("the simulated bucket {what}")))
+    Err(BucketError::Unavailable(format!("the simulated bucket {what}")))
 }
 
 #[async_trait]

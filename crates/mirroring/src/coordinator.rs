@@ -31,7 +31,7 @@ use self::groups::{GroupReader, KnownGroups, SourceGroups};
 use self::offsets::CommitHistory;
 use self::status::{Activity, warning};
 use crate::local_mirror::{LocalBroker, LocalMirror};
-use crate::metadata_sync::{Finding, SyncTarget, sync_metadata};
+use crate::metadata_sync::{Finding, SyncError, SyncTarget, sync_metadata};
 use crate::{SourceCluster, SourceError};
 
 /// How often the brokers of this cluster are asked while something waits for them.
@@ -90,8 +90,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns what was left out. The error is a sentence.
-    async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, String> {
+    /// Returns what was left out.
+    async fn copy_metadata_once(&self) -> Result<Vec<DescribedFinding>, SyncError> {
         let _round = self.metadata_round.lock().await;
         let LocalBroker { cluster_id, effective, image, destination, .. } = &*self.local.broker;
         let (config, image, started_at) = (effective.load_full(), image.load_full(), Instant::now());
@@ -111,10 +111,9 @@ impl Coordinator {
                 status.report(Activity::CopyingMetadata, findings.clone());
                 Ok(findings)
             }
-            Err(reason) => {
-                let message = format!("Topics, settings and ACLs cannot be copied at the moment ({reason}).");
-                status.report(Activity::CopyingMetadata, vec![warning(message.clone())]);
-                Err(message)
+            Err(error) => {
+                status.report(Activity::CopyingMetadata, vec![warning(error.as_finding())]);
+                Err(error)
             }
         }
     }

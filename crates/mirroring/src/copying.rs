@@ -156,7 +156,7 @@ async fn report_failures(shared: Arc<Shared>, destination: Arc<dyn Destination>)
             let request =
                 UpdateMirrorRequest { name: shared.name.clone(), failures: some.to_vec(), ..Default::default() };
             if let Err(error) = destination.update(request).await {
-                tracing::warn!(mirror = shared.name, error, "cannot report failed partitions to the controller");
+                tracing::warn!(mirror = shared.name, %error, "cannot report failed partitions to the controller");
             }
         }
     }

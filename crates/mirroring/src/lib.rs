@@ -12,7 +12,7 @@ mod source;
 
 pub use check::{CheckOptions, check_mirror};
 pub use copying::{BatchObstacle, PartitionStatus, RecordCopier, RecordCopierOptions, inspect_batches};
-pub use destination::{CopyFence, Destination};
+pub use destination::{CopyFence, Destination, DestinationError};
 pub use manager::{MirrorManager, MirrorManagerOptions};
 pub use source::{
     Plaintext, Protection, SourceCluster, SourceConnection, SourceError, SourceOptions, SourceSecurity,

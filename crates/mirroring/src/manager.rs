@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 use crate::coordinator::status::Status;
 use crate::coordinator::{Coordinator, cut_over, stops};
 use crate::local_mirror::{LocalBroker, LocalMirror};
-use crate::{Destination, SourceCluster, SourceOptions, SourceSecurity};
+use crate::{Destination, SourceCluster, SourceError, SourceOptions, SourceSecurity};
 
 /// How long a request of the coordinator waits until this broker has the metadata on which it is based.
 const METADATA_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ struct RunningMirror {
     definition: MirrorImage,
     local: Arc<LocalMirror>,
     /// An error if the controller has accepted settings that this release does not know.
-    source: Result<Arc<SourceCluster>, String>,
+    source: Result<Arc<SourceCluster>, SourceError>,
     coordinator: Option<Arc<Coordinator>>,
     /// Empty unless this broker is the coordinator.
     tasks: JoinSet<()>,
@@ -178,7 +178,7 @@ impl MirrorManager {
     ) -> CutOverMirrorResponse {
         match self.inspect(&request.name, |mirror| (mirror.coordinator.clone(), mirror.source.clone())) {
             Some((Some(coordinator), _)) => coordinator.cut_over(&request, called_off).await,
-            Some((None, Err(problem))) => cut_over::refusal(ErrorCode::InvalidConfig, problem),
+            Some((None, Err(problem))) => cut_over::refusal(ErrorCode::InvalidConfig, problem.to_string()),
             None if self.broker.image.load().mirrors().get(&request.name).is_none() => {
                 cut_over::refusal(ErrorCode::ResourceNotFound, "There is no mirror of this name.".to_owned())
             }
@@ -191,7 +191,7 @@ impl MirrorManager {
     }
 
     /// Lets the partitions of a mirror copy from the source that its settings describe.
-    fn connect(&self, local: &LocalMirror, definition: &MirrorImage) -> Result<Arc<SourceCluster>, String> {
+    fn connect(&self, local: &LocalMirror, definition: &MirrorImage) -> Result<Arc<SourceCluster>, SourceError> {
         let source = MirrorConfig::parse(&definition.configs).map(|config| {
             Arc::new(SourceCluster::new(SourceOptions {
                 name: definition.name.clone(),
@@ -206,7 +206,7 @@ impl MirrorManager {
         local.copy_from(source.as_ref().ok().cloned());
         source.map_err(|error| {
             tracing::error!(mirror = definition.name, %error, "cannot use the settings of a mirror");
-            format!("Broker {} cannot use the settings of the mirror: {error}", self.broker.id())
+            SourceError::Settings(format!("Broker {} cannot use the settings of the mirror: {error}", self.broker.id()))
         })
     }
 }

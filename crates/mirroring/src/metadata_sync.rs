@@ -4,6 +4,7 @@
 mod acl_sets;
 mod acls;
 mod copies;
+mod error;
 mod findings;
 mod reading;
 mod settings;
@@ -22,6 +23,7 @@ use dohle_security::Permission;
 use futures_util::StreamExt;
 
 use self::acls::AclChanges;
+pub(crate) use self::error::SyncError;
 pub(crate) use self::findings::Finding;
 use self::findings::Findings;
 pub(crate) use self::reading::read_source_mirrors;
@@ -70,13 +72,13 @@ pub(crate) async fn sync_metadata(
     source: &SourceCluster,
     destination: &dyn Destination,
     target: SyncTarget<'_>,
-) -> Result<MetadataReport, String> {
-    let metadata = source.metadata(None).await.map_err(|error| error.to_string())?;
+) -> Result<MetadataReport, SyncError> {
+    let metadata = source.metadata(None).await?;
     let mut round = Round::new(target, source.config());
     let mut plan = round.plan(source, &metadata, BTreeSet::new()).await?;
     if !plan.topics.is_empty() {
         // Settings are read by name, and so may be those of a topic that was created again meanwhile.
-        let metadata = source.metadata(None).await.map_err(|error| error.to_string())?;
+        let metadata = source.metadata(None).await?;
         let ids: BTreeMap<_, _> = metadata.topics.iter().map(|it| (it.name.as_deref(), it.topic_id)).collect();
         plan.topics.retain(|topic| {
             ids.get(&Some(topic.name.as_str())).is_some_and(|id| topics::may_be_same(*id, topic.source_topic_id))
@@ -96,7 +98,7 @@ pub(crate) async fn preview_metadata(
     target: SyncTarget<'_>,
     metadata: &MetadataResponse,
     reversed: BTreeSet<String>,
-) -> Result<MetadataPreview, String> {
+) -> Result<MetadataPreview, SyncError> {
     let mut round = Round::new(target, source.config());
     let Plan { acls, mirrored, .. } = round.plan(source, metadata, reversed).await?;
     let AclChanges { principals, own_grant_count, .. } = acls.unwrap_or_default();
@@ -113,6 +115,13 @@ struct Plan {
     copies: Vec<ChangedCopy>,
     /// The names of the topics that follow the source afterwards.
     mirrored: BTreeSet<String>,
+}
+
+/// Whether the controller has accepted all changes of one kind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    Fully,
+    Partly,
 }
 
 /// What the decisions of a round have in common.
@@ -145,8 +154,8 @@ impl<'a> Round<'a> {
         source: &SourceCluster,
         metadata: &MetadataResponse,
         reversed: BTreeSet<String>,
-    ) -> Result<Plan, String> {
-        let returning = self.returning_topics(read_source_mirrors(source).await.map_err(|error| error.to_string())?);
+    ) -> Result<Plan, SyncError> {
+        let returning = self.returning_topics(read_source_mirrors(source).await?);
         let Selection { mut active, mut mirrored } = self.select_topics(metadata, &returning);
         // A reversal also makes a stopped mirror run again.
         let is_running = self.is_running() || !reversed.is_empty();
@@ -160,7 +169,7 @@ impl<'a> Round<'a> {
             }
         }
         for topic in active.into_values() {
-            plan.topics.extend(self.topic_change(topic, Err("the source leaves them out".to_owned())));
+            plan.topics.extend(self.topic_change(topic, Err(SyncError::Omitted)));
         }
         if !is_running {
             return Ok(plan);
@@ -179,12 +188,12 @@ impl<'a> Round<'a> {
         Ok(plan)
     }
 
-    async fn carry_out(&mut self, destination: &dyn Destination, plan: Plan) -> Result<(), String> {
-        let is_protected = match &plan.acls {
+    async fn carry_out(&mut self, destination: &dyn Destination, plan: Plan) -> Result<(), SyncError> {
+        let acls = match &plan.acls {
             Some(changes) => self.send_acls(destination, changes).await?,
-            None => false,
+            None => Stored::Partly,
         };
-        let may_create = is_protected || self.target.config.authorizer().is_none();
+        let may_create = acls == Stored::Fully || self.target.config.authorizer().is_none();
         let topics = plan.topics.into_iter().filter(|topic| may_create || !topic.topic_id.is_zero()).collect();
         for topics in topics::batches(topics) {
             self.send(destination, UpdateMirrorRequest { topics, ..Default::default() }).await?;
@@ -192,41 +201,54 @@ impl<'a> Round<'a> {
         self.send_copies(destination, &plan.copies).await.map(drop)
     }
 
-    /// Keeps a denied client denied at every step. Returns whether new topics are as protected as at the source.
-    async fn send_acls(&mut self, destination: &dyn Destination, changes: &AclChanges) -> Result<bool, String> {
+    /// Keeps a denied client denied at every step. They count as fully stored if new topics are as protected as at the
+    /// source.
+    async fn send_acls(&mut self, destination: &dyn Destination, changes: &AclChanges) -> Result<Stored, SyncError> {
         // With this setting, a grant also keeps everyone else out.
         let is_open = self.target.config.authorizer().is_some_and(|it| it.allow_everyone_if_no_acl_found);
-        let is_protected = self.send_copies(destination, &changes.added_denials).await?
-            && !changes.omitted.contains(&Permission::Deny)
-            && (self.send_copies(destination, &changes.added_grants).await? && changes.omitted.is_empty() || !is_open);
-        let is_revoked = (is_protected || !is_open) && self.send_copies(destination, &changes.removed_grants).await?;
-        if is_protected && is_revoked {
-            self.send_copies(destination, &changes.removed_denials).await?;
+        let denials = self.send_copies(destination, &changes.added_denials).await?;
+        let has_all_denials = denials == Stored::Fully && !changes.omitted.contains(&Permission::Deny);
+        let mut has_all_grants = false;
+        if has_all_denials {
+            let grants = self.send_copies(destination, &changes.added_grants).await?;
+            has_all_grants = grants == Stored::Fully && changes.omitted.is_empty();
         }
-        if !is_protected {
-            self.report_missing_acls("one that keeps clients out cannot be stored");
+        let is_protected = has_all_denials && (has_all_grants || !is_open);
+        if is_protected || !is_open {
+            let revocations = self.send_copies(destination, &changes.removed_grants).await?;
+            if is_protected && revocations == Stored::Fully {
+                self.send_copies(destination, &changes.removed_denials).await?;
+            }
         }
-        Ok(is_protected)
+        if is_protected {
+            return Ok(Stored::Fully);
+        }
+        self.report_missing_acls(&"one that keeps clients out cannot be stored");
+        Ok(Stored::Partly)
     }
 
-    /// Returns whether the controller has accepted all of them.
-    async fn send_copies(&mut self, destination: &dyn Destination, copies: &[ChangedCopy]) -> Result<bool, String> {
-        let mut are_accepted = true;
+    async fn send_copies(
+        &mut self,
+        destination: &dyn Destination,
+        copies: &[ChangedCopy],
+    ) -> Result<Stored, SyncError> {
+        let mut stored = Stored::Fully;
         for batch in copies.chunks(BATCH_SIZE) {
             let request = UpdateMirrorRequest { copies: batch.to_vec(), ..Default::default() };
-            are_accepted &= self.send(destination, request).await?;
+            if self.send(destination, request).await? == Stored::Partly {
+                stored = Stored::Partly;
+            }
         }
-        Ok(are_accepted)
+        Ok(stored)
     }
 
-    /// Returns whether the controller has accepted every item.
-    async fn send(&mut self, destination: &dyn Destination, request: UpdateMirrorRequest) -> Result<bool, String> {
+    async fn send(&mut self, destination: &dyn Destination, request: UpdateMirrorRequest) -> Result<Stored, SyncError> {
         let response = destination.update(UpdateMirrorRequest { name: self.target.name.to_owned(), ..request }).await?;
-        let is_accepted = response.refusals.is_empty();
+        let stored = if response.refusals.is_empty() { Stored::Fully } else { Stored::Partly };
         for it in response.refusals {
             let severity = MirrorSeverity::from_code(it.severity).unwrap_or(MirrorSeverity::Error);
             self.findings.insert(Finding { severity, topic: it.topic, group: it.group, message: it.message });
         }
-        Ok(is_accepted)
+        Ok(stored)
     }
 }

@@ -71,7 +71,7 @@ impl Store {
             self.owner().await?;
             if !is_known() {
                 let slow = format!("reading {} took more than {OWNER_CHECK_INTERVAL:?}", self.key(OWNER));
-                return Err(BucketError::Failed(slow).into());
+                return Err(BucketError::Unavailable(slow).into());
             }
         }
         if self.is_taken_over() { Err(TieringError::TakenOver) } else { Ok(&*self.bucket) }
@@ -99,7 +99,7 @@ impl Store {
         if !is_own {
             let (bucket, key) = (&self.bucket, self.key(&expected));
             let remedy = "use the rsm.config settings with which the cluster was restored, or put the object back";
-            return Err(BucketError::Failed(format!("{bucket} lacks {key}: {remedy}")).into());
+            return Err(BucketError::Unsuitable(format!("{bucket} lacks {key}: {remedy}")).into());
         }
         let mut owner = self.owner.lock();
         *owner = (*owner).filter(|(_, known)| *known > generation).or(Some((asked_at, generation)));

@@ -1,12 +1,13 @@
 //! Connects mirrors to the controller, to the other brokers, and to the group coordinator.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_group_coordinator::{GroupCoordinator, TopicFilter};
 use dohle_metadata::features::has_share_groups;
-use dohle_mirroring::{CopyFence, Destination};
+use dohle_mirroring::{CopyFence, Destination, DestinationError};
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
@@ -37,30 +38,34 @@ pub(crate) struct MirrorDestination {
 }
 
 impl Destination for MirrorDestination {
-    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, String>> {
+    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, DestinationError>> {
         let BrokerConnections { node_id, broker_epoch, controller, .. } = &*self.peers;
         let request = UpdateMirrorRequest { broker_id: node_id.0, broker_epoch: broker_epoch.0, ..request };
         Box::pin(async move {
-            let response = controller.ask(request).await.map_err(|error| error.to_string())?;
-            let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            if code != ErrorCode::None {
-                return Err(response.error_message.unwrap_or_else(|| code.to_string()));
-            }
-            let offset = controller.committed_offset().await.map_err(|error| error.to_string())?;
+            let unconfirmed = |error: &dyn Display| DestinationError::Unconfirmed(error.to_string());
+            let response = controller.ask(request).await.map_err(|error| unconfirmed(&error))?;
+            DestinationError::check(response.error_code, response.error_message.as_deref())?;
+            let offset = controller.committed_offset().await.map_err(|error| unconfirmed(&error))?;
             match timeout(CHANGE_TIMEOUT, self.published.wait_for(offset)).await {
                 Ok(()) => Ok(response),
-                Err(_) => Err("the change has not reached this broker in time".to_owned()),
+                Err(_) => Err(unconfirmed(&"the change has not reached this broker in time")),
             }
         })
     }
 
-    fn sync(&self, broker: BrokerId, request: SyncMirrorRequest) -> BoxFuture<'_, Result<SyncMirrorResponse, String>> {
+    fn sync(
+        &self,
+        broker: BrokerId,
+        request: SyncMirrorRequest,
+    ) -> BoxFuture<'_, Result<SyncMirrorResponse, DestinationError>> {
         let deadline = Instant::now() + if request.groups.is_empty() { PROGRESS_TIMEOUT } else { CHANGE_TIMEOUT };
         Box::pin(async move {
             tokio::select! {
                 biased;
-                () = self.published.wait_for_fencing(broker) => Err("it is fenced".to_owned()),
-                response = self.peers.sync_mirror(broker, &request, deadline) => response.map_err(|error| error.0),
+                () = self.published.wait_for_fencing(broker) => Err(DestinationError::Fenced),
+                response = self.peers.sync_mirror(broker, &request, deadline) => {
+                    response.map_err(|error| DestinationError::Unconfirmed(error.0))
+                }
             }
         })
     }

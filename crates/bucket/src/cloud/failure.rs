@@ -7,7 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
 
+use crate::BucketError;
+
 const TEXT_CHARACTERS_MAX: usize = 400;
+/// The codes with which stores answer a wrong name or region.
+const WRONG_SETTINGS: [&str; 4] =
+    ["NoSuchBucket", "ContainerNotFound", "InvalidBucketName", "AuthorizationHeaderMalformed"];
 
 /// Why a request has failed. It has neither the URL nor the whole answer, since both may contain tokens.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -65,6 +70,21 @@ impl Failure {
         }
     }
 
+    /// The error of the operation that `context` names.
+    pub(super) fn into_error(self, context: &str) -> BucketError {
+        let text = format!("{context}: {self}");
+        match self.answer() {
+            _ if self.pause().is_some() => BucketError::Unavailable(text),
+            // The next attempt has a new token.
+            Some((_, "ExpiredToken" | "TokenRefreshRequired")) => BucketError::Unavailable(text),
+            Some((401 | 403, _)) => BucketError::Denied(text),
+            // The statuses 307, 400 and 404 alone may pass: they also come from a proxy, or after a broken upload.
+            Some((_, code)) if WRONG_SETTINGS.contains(&code) => BucketError::Unsuitable(text),
+            Some((301 | 405 | 501, _)) => BucketError::Unsuitable(text),
+            _ => BucketError::Unavailable(text),
+        }
+    }
+
     /// The pause before the first repetition, if that may help.
     pub(super) fn pause(&self) -> Option<Duration> {
         let short = Duration::from_millis(100);
@@ -83,5 +103,25 @@ impl From<object_store::Error> for Failure {
         causes.find_map(|cause| cause.downcast_ref().cloned()).unwrap_or_else(|| {
             Self::Other(error.to_string().replace(['\r', '\n'], " ").chars().take(TEXT_CHARACTERS_MAX).collect())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_tell_a_denial_and_a_wrong_setting_from_an_outage() {
+        let error = |status: u16, code: &str| {
+            let body = Bytes::from(format!("<Code>{code}</Code>"));
+            Failure::refused("s", &Response::builder().status(status).body(body).unwrap()).into_error("cannot read")
+        };
+        assert!(matches!(error(403, "AccessDenied"), BucketError::Denied(_)));
+        assert!(matches!(error(404, "NoSuchBucket"), BucketError::Unsuitable(_)));
+        let outages = [(503, "SlowDown"), (500, ""), (400, "RequestTimeout"), (400, "ExpiredToken")];
+        let mishaps = [(400, "IncompleteBody"), (307, "TemporaryRedirect"), (404, "")];
+        for (status, code) in outages.into_iter().chain(mishaps) {
+            assert!(error(status, code).is_transient(), "{status} {code}");
+        }
     }
 }

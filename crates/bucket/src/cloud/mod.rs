@@ -95,7 +95,7 @@ impl CloudBucket {
         let result = timeout(OPERATION_TIME_MAX, work).await;
         result
             .unwrap_or_else(|_| Err(Failure::Other(format!("it takes more than {OPERATION_TIME_MAX:?}"))))
-            .map_err(|failure| BucketError::Failed(format!("cannot {action} {self}/{key}: {failure}")))
+            .map_err(|failure| failure.into_error(&format!("cannot {action} {self}/{key}")))
     }
 
     /// Google's conditions refer to generations, and the others' to ETags.

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dohle_network::shortened;
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::check_mirror_response::CheckFinding;
 use dohle_protocol::mirrors::MirrorSeverity;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
+
+use crate::SourceError;
 
 const FINDINGS_MAX: usize = 200;
 /// A finding names this many topics, groups or users, and counts the others.
@@ -19,11 +20,7 @@ const NAMES_MAX: usize = 20;
 pub(super) type StepError = Box<dyn std::error::Error + Send + Sync>;
 
 pub(super) fn require_success(code: i16) -> Result<(), StepError> {
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(error) => Err(format!("the source answers {}", error.name()).into()),
-        None => Err(format!("the source answers with the error {code}").into()),
-    }
+    Ok(SourceError::check(code)?)
 }
 
 pub(super) struct Report {

@@ -15,8 +15,9 @@ use super::groups::SourceGroups;
 use super::obstacles::Selection;
 use super::progress::Progress;
 use super::{Coordinator, POLL_INTERVAL};
-use crate::SourceError;
 use crate::local_mirror::find_topic;
+use crate::metadata_sync::SyncError;
+use crate::{DestinationError, SourceError};
 
 const OBSTACLES_MAX: usize = 20;
 /// How long the partitions may take to reach the ends of the source, and to confirm them.
@@ -30,6 +31,15 @@ struct Obstacles(Vec<String>);
 impl From<SourceError> for Obstacles {
     fn from(error: SourceError) -> Self {
         Self(vec![format!("The source cannot be asked ({error}). If it is lost, fail over with --force.")])
+    }
+}
+
+impl From<SyncError> for Obstacles {
+    fn from(error: SyncError) -> Self {
+        match error {
+            SyncError::Source(error) => error.into(),
+            error => Self(vec![error.as_finding()]),
+        }
     }
 }
 
@@ -107,7 +117,11 @@ impl Coordinator {
         let update = UpdateMirrorRequest { name: mirror.to_owned(), stopping, stops_mirror, ..Default::default() };
         let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await {
             Ok(Ok(_)) => return success,
-            Ok(Err(reason)) => reason,
+            Ok(Err(DestinationError::Refused { message, .. })) => {
+                let obstacles = vec![format!("The controller has refused the stop ({message}).")];
+                return CutOverMirrorResponse { obstacles, ..Default::default() };
+            }
+            Ok(Err(error @ (DestinationError::Unconfirmed(_) | DestinationError::Fenced))) => error.to_string(),
             Err(_) => "the time was over".to_owned(),
         };
         refusal(
@@ -187,7 +201,7 @@ impl Attempt<'_> {
             finding.severity == MirrorSeverity::Error.code()
                 && (*is_whole_mirror || finding.topic.as_deref().is_none_or(|name| topics.contains_key(name)))
         };
-        let findings = self.coordinator.copy_metadata_once().await.map_err(|message| Obstacles(vec![message]))?;
+        let findings = self.coordinator.copy_metadata_once().await?;
         require_none(findings.into_iter().filter(is_obstacle).map(|finding| finding.message).collect())
     }
 

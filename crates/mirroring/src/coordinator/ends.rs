@@ -13,7 +13,6 @@ use dohle_protocol::mirrors::MirrorState;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::status::check;
 use crate::local_mirror::{LocalMirror, find_topic};
 use crate::{SourceCluster, SourceError};
 
@@ -39,17 +38,30 @@ pub(super) struct End {
     pub(super) read_at: Instant,
 }
 
+/// Why the end of a partition is not known.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UnknownEnd {
+    #[error("the source does not list it")]
+    Unlisted,
+    #[error("it has no leader there")]
+    Leaderless,
+    #[error("its leader names none")]
+    Unnamed,
+    #[error(transparent)]
+    Source(#[from] SourceError),
+}
+
 /// The ends of one topic, or the reasons why they are unknown.
 #[derive(Clone, Debug)]
 pub(super) struct TopicEnds {
     /// Zero if the source has no ids, or not this topic.
     pub(super) source_id: TopicId,
     /// Has each partition that either cluster has.
-    pub(super) ends: Vec<Result<End, String>>,
+    pub(super) ends: Vec<Result<End, UnknownEnd>>,
 }
 
 impl TopicEnds {
-    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Result<End, String>)> {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Result<End, UnknownEnd>)> {
         (0..).map(PartitionIndex).zip(&self.ends)
     }
 
@@ -104,8 +116,9 @@ impl SourceEnds {
                 for &(index, leader_epoch) in partitions {
                     let end = match answer.as_ref().map(|ends| ends.get(name.as_str())?.get(&index)) {
                         Ok(Some(&(0, offset @ 0..))) => Ok(End { offset, leader_epoch, read_at }),
-                        Ok(other) => check(other.map_or(0, |it| it.0)).and(Err("its leader names none".to_owned())),
-                        Err(error) => Err(error.to_string()),
+                        Ok(Some(&(0, _)) | None) => Err(UnknownEnd::Unnamed),
+                        Ok(Some(&(code, _))) => Err(SourceError::Refused(code).into()),
+                        Err(error) => Err(error.clone().into()),
                     };
                     let place = read.topics.get_mut(name).and_then(|it| it.ends.get_mut(usize::try_from(index).ok()?));
                     if let Some(place) = place {
@@ -131,7 +144,7 @@ impl SourceEnds {
         let (image, mut leaders) = (&self.image, BTreeMap::<_, LedPartitions>::new());
         let unpaused = image.mirrors().topics_of(mirror).filter(|(_, topic)| topic.state != MirrorState::Paused);
         for topic in unpaused.filter_map(|(id, _)| image.topic_by_id(id)) {
-            let ends = vec![Err("the source does not list it".to_owned()); topic.partition_count()];
+            let ends = vec![Err(UnknownEnd::Unlisted); topic.partition_count()];
             self.topics.insert(topic.name.clone(), TopicEnds { source_id: TopicId::default(), ends });
         }
         let state = image.mirrors().get(mirror).map(|mirror| mirror.state);
@@ -150,7 +163,7 @@ impl SourceEnds {
                 continue;
             }
             let count = topic.partitions.len();
-            listed.ends.splice(..count.min(listed.ends.len()), vec![Err("it has no leader there".to_owned()); count]);
+            listed.ends.splice(..count.min(listed.ends.len()), vec![Err(UnknownEnd::Leaderless); count]);
             for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
                 let led = leaders.entry(BrokerId(partition.leader_id)).or_default();
                 led.entry(name.clone()).or_default().push((partition.partition_index, partition.leader_epoch));

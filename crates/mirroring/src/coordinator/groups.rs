@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use super::status::{check, group_warning, warning};
+use super::status::{group_warning, warning};
 use crate::{SourceCluster, SourceError};
 
 const GROUPS_PER_REQUEST_MAX: usize = 100;
@@ -48,14 +48,14 @@ pub(super) struct SourceGroup {
     /// The topics in which an open transaction is about to change its offsets.
     pub(super) pending_topics: Vec<TopicName>,
     /// Why some or all of its offsets are missing.
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<SourceError>,
 }
 
 impl SourceGroup {
     fn add(&mut self, topic: String, partitions: impl Iterator<Item = (i16, SourceOffset)>) {
         let (topic, mut offsets) = (TopicName::from(topic), Vec::new());
         for (code, offset) in partitions {
-            match check(code) {
+            match SourceError::check(code) {
                 Ok(()) => offsets.extend((offset.offset >= 0).then_some(offset)),
                 Err(_) if code == ErrorCode::UnstableOffsetCommit.code() => self.pending_topics.push(topic.clone()),
                 Err(problem) => self.problem = Some(problem),
@@ -138,24 +138,26 @@ impl GroupReader<'_> {
         Ok(read)
     }
 
-    async fn read_listed(self, broker: BrokerId) -> Result<Vec<(String, SourceGroup)>, String> {
-        let listed = self.source.ask(Some(broker), &ListGroupsRequest::default()).await.map_err(|it| it.to_string())?;
-        check(listed.error_code)?;
+    async fn read_listed(self, broker: BrokerId) -> Result<Vec<(String, SourceGroup)>, SourceError> {
+        let listed = self.source.ask(Some(broker), &ListGroupsRequest::default()).await?;
+        SourceError::check(listed.error_code)?;
         let mut groups = Vec::new();
         for group in listed.groups.into_iter().filter(|group| self.source.config().includes_group(&group.group_id)) {
             let (is_share_group, is_empty) =
                 (group.group_type.eq_ignore_ascii_case("share"), is_empty(&group.group_state));
             groups.push((group.group_id, SourceGroup { is_share_group, is_empty, ..Default::default() }));
         }
-        self.complete(broker, &mut groups).await.map_err(|error| error.to_string())?;
+        self.complete(broker, &mut groups).await?;
         Ok(groups)
     }
 
     async fn read_unlisted(self, id: String, is_share_group: bool) -> Result<(String, SourceGroup), SourceError> {
         let request = FindCoordinatorRequest { key: id.clone(), ..Default::default() };
         let found = self.source.ask_at_most(None, SINGLE_KEY_UNTIL, &request).await?;
-        let mut entry =
-            (id, SourceGroup { is_share_group, problem: check(found.error_code).err(), ..Default::default() });
+        let mut entry = (
+            id,
+            SourceGroup { is_share_group, problem: SourceError::check(found.error_code).err(), ..Default::default() },
+        );
         if entry.1.problem.is_none() {
             self.complete(BrokerId(found.node_id), std::slice::from_mut(&mut entry)).await?;
             // DescribeGroups calls all groups dead that are not classic ones.
@@ -195,7 +197,10 @@ impl GroupReader<'_> {
             self.fetch_offsets(broker, version, ids).await?
         };
         for (id, group) in batch {
-            let unanswered = || SourceGroup { problem: Some("the response lacks it".to_owned()), ..Default::default() };
+            let unanswered = || SourceGroup {
+                problem: Some(SourceError::Malformed("it lacks the group".to_owned())),
+                ..Default::default()
+            };
             *group = SourceGroup {
                 is_share_group: group.is_share_group,
                 is_empty: group.is_empty.or_else(|| is_empty(states.get(id)?)),
@@ -271,7 +276,7 @@ impl GroupReader<'_> {
 /// A group without offsets. One that was deleted meanwhile is no problem.
 fn answered(code: i16) -> SourceGroup {
     SourceGroup {
-        problem: check(code).err().filter(|_| code != ErrorCode::GroupIdNotFound.code()),
+        problem: SourceError::check(code).err().filter(|_| code != ErrorCode::GroupIdNotFound.code()),
         ..Default::default()
     }
 }

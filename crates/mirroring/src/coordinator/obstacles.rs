@@ -7,7 +7,7 @@ use dohle_model::{TopicId, TopicName};
 use dohle_protocol::messages::MetadataResponse;
 use dohle_protocol::mirrors::MirrorState;
 
-use super::ends::{End, SourceEnds};
+use super::ends::{End, SourceEnds, UnknownEnd};
 use super::groups::{SourceGroup, SourceGroups};
 use super::progress::{Progress, Shortfall};
 use super::status::group_warning;
@@ -132,7 +132,7 @@ impl Selection<'_> {
         for name in self.topics.keys() {
             let [before, after] = [before, after].map(|read| read.topics.get(name).map_or(&[][..], |it| &it.ends));
             // A new leader may have other records before the same end.
-            let position = |end: &Result<End, String>| end.as_ref().ok().map(|end| (end.offset, end.leader_epoch));
+            let position = |end: &Result<End, UnknownEnd>| end.as_ref().ok().map(|end| (end.offset, end.leader_epoch));
             if before.iter().zip(after).any(|pair| matches!(pair, (Ok(old), Ok(new)) if new.offset > old.offset)) {
                 obstacles.push(format!("The topic {name} still receives records at the source. Stop its producers."));
             } else if before.iter().map(position).ne(after.iter().map(position)) {

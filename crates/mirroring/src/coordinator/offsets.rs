@@ -20,6 +20,7 @@ use super::progress::{Progress, ask, unfenced_brokers};
 use super::snapshot::{OffsetCopy, Snapshot};
 use super::status::{Activity, group_warning};
 use super::{Coordinator, POLL_INTERVAL, RETRY_INTERVAL};
+use crate::DestinationError;
 use crate::SourceError;
 use crate::local_mirror::age_ms;
 
@@ -137,7 +138,12 @@ impl Coordinator {
 
     /// Tells a broker of a complete copy. The time is one of that broker's clock: with an age, a delayed request would
     /// make the offsets seem newer.
-    async fn announce(&self, broker: BrokerId, read_at: Instant, expiring_topics: Vec<Uuid>) -> Result<(), String> {
+    async fn announce(
+        &self,
+        broker: BrokerId,
+        read_at: Instant,
+        expiring_topics: Vec<Uuid>,
+    ) -> Result<(), DestinationError> {
         let uptime_ms = ask(&self.local, broker, SyncMirrorRequest::default()).await?.uptime_ms;
         let copied_at_uptime_ms = uptime_ms.saturating_sub(age_ms(Some(read_at)));
         let request = SyncMirrorRequest { copied_at_uptime_ms, expiring_topics, ..Default::default() };

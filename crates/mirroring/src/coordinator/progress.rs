@@ -12,8 +12,8 @@ use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::ends::End;
-use super::status::check;
+use super::ends::{End, UnknownEnd};
+use crate::DestinationError;
 use crate::local_mirror::LocalMirror;
 
 /// Why a partition is not known to have the records before an end. The text continues a sentence about it.
@@ -28,7 +28,7 @@ pub(super) enum Shortfall {
     #[error("has no leader here that answers")]
     Leaderless,
     #[error("has no known end at the source ({0})")]
-    UnknownEnd(String),
+    UnknownEnd(UnknownEnd),
     #[error("is at offset {0}, while the source is at {1}")]
     Elsewhere(i64, i64),
     #[error("has not been compared with the source again yet")]
@@ -44,7 +44,7 @@ pub(super) struct Progress {
     pub(super) asked_at: Instant,
     pub(super) partitions: BTreeMap<PartitionKey, PartitionProgress>,
     /// The unfenced brokers that may not have the image, with the reasons.
-    pub(super) silent: Vec<(BrokerId, String)>,
+    pub(super) silent: Vec<(BrokerId, DestinationError)>,
 }
 
 impl Progress {
@@ -79,7 +79,7 @@ impl Progress {
     pub(super) fn reaches(
         &self,
         key: PartitionKey,
-        end: &Result<End, String>,
+        end: &Result<End, UnknownEnd>,
     ) -> Result<(&PartitionProgress, i64), Shortfall> {
         self.image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1)).ok_or(Shortfall::Missing)?;
         if self.image.mirrors().failure(key.0, key.1).is_some() {
@@ -111,7 +111,7 @@ pub(super) async fn ask(
     local: &Arc<LocalMirror>,
     broker: BrokerId,
     request: SyncMirrorRequest,
-) -> Result<SyncMirrorResponse, String> {
+) -> Result<SyncMirrorResponse, DestinationError> {
     let (image, own_id) = (local.broker.image.load_full(), local.broker.id());
     let request = SyncMirrorRequest {
         name: local.name.clone(),
@@ -123,5 +123,5 @@ pub(super) async fn ask(
     } else {
         local.broker.destination.sync(broker, request).await?
     };
-    check(response.error_code).map(|()| response)
+    DestinationError::check(response.error_code, None).map(|()| response)
 }

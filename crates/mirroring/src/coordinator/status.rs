@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use dohle_model::TopicId;
-use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::{DescribedFinding, DescribedMirror};
 use dohle_protocol::mirrors::MirrorSeverity;
 use tokio::time::Instant;
@@ -91,13 +90,4 @@ pub(super) fn topic_warning(topic: &str, message: String) -> DescribedFinding {
 pub(super) fn group_warning(id: &str, predicate: &str) -> DescribedFinding {
     let shown: String = id.escape_debug().take(255).collect();
     DescribedFinding { group: Some(id.to_owned()), ..warning(format!("The group {shown} {predicate}.")) }
-}
-
-/// Turns an error code into its name.
-pub(super) fn check(code: i16) -> Result<(), String> {
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(error) => Err(error.to_string()),
-        None => Err(format!("error {code}")),
-    }
 }

@@ -72,7 +72,7 @@ fn image() -> Arc<Image> {
 fn topic_ends(offsets: &[i64]) -> TopicEnds {
     let end = |&offset| {
         if offset < 0 {
-            Err("no leader".to_owned())
+            Err(super::ends::UnknownEnd::Leaderless)
         } else {
             Ok(End { offset, leader_epoch: 4, read_at: Instant::now() })
         }
@@ -261,7 +261,7 @@ fn a_cut_over_needs_the_groups_of_its_topics_at_rest() {
     assert_one(&obstacles(&whole, |it| it.is_empty = Some(false)), "app still has members");
     assert_one(&obstacles(&whole, |it| it.is_empty = None), "may still have members");
     assert_one(&obstacles(&output, |it| it.pending_topics.push("output".into())), "open transaction");
-    assert_one(&obstacles(&output, |it| it.problem = Some("NOT_COORDINATOR".to_owned())), "cannot be read");
+    assert_one(&obstacles(&output, |it| it.problem = Some(crate::SourceError::Refused(16))), "cannot be read");
     assert_one(&whole.moved_offsets(&groups(7), &groups(8)), "app still commits");
     assert!(output.moved_offsets(&groups(7), &groups(8)).is_empty());
 }
@@ -289,7 +289,7 @@ fn a_topic_stops_once_its_resets_are_committed_and_all_brokers_know() {
     assert_eq!(decide(&waiting), (vec![(INPUT, 10)], 1));
     waiting.partitions.remove(&(OUTPUT, PartitionIndex(0)));
     assert_eq!(decide(&waiting), (vec![(INPUT, 10)], 1));
-    waiting.silent.push((BrokerId(2), "timed out".to_owned()));
+    waiting.silent.push((BrokerId(2), crate::DestinationError::Unconfirmed("timed out".to_owned())));
     assert_eq!(decide(&waiting), (vec![], 2));
 }
 

@@ -89,7 +89,7 @@ impl Coordinator {
             if !caught_up.is_empty() {
                 let request = UpdateMirrorRequest { name: self.local.name.clone(), caught_up, ..Default::default() };
                 if let Err(reason) = self.local.broker.destination.update(request).await {
-                    tracing::info!(mirror = self.local.name, reason, "cannot note yet that topics have caught up");
+                    tracing::info!(mirror = self.local.name, %reason, "cannot note yet that topics have caught up");
                 }
             }
         }

@@ -40,7 +40,7 @@ impl MirrorManager {
             let view = self.inspect(&definition.name, |mirror| MirrorView {
                 local: Arc::clone(&mirror.local),
                 is_coordinator: !mirror.tasks.is_empty(),
-                settings_problem: mirror.source.clone().err(),
+                settings_problem: mirror.source.as_ref().err().map(ToString::to_string),
             });
             response.mirrors.push(describe_mirror(image, definition, view.as_ref()));
             views.extend(view.map(|view| (&definition.name, view)));

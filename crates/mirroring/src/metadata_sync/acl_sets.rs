@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dohle_metadata::MirrorCopy;
 use dohle_security::{Acl, PatternType, Permission};
 
-use super::COPIES_MAX;
+use super::{COPIES_MAX, SyncError};
 
 pub(super) const ANY: &str = "*";
 /// The limit of the names, principals and hosts of all copied ACLs together.
@@ -68,9 +68,9 @@ impl Volume {
     }
 
     /// Checks it against a multiple of what a mirror may copy.
-    pub(super) fn check(self, factor: usize) -> Result<(), String> {
+    pub(super) fn check(self, factor: usize) -> Result<(), SyncError> {
         if self.count > factor * COPIES_MAX || self.text_bytes > factor * TEXT_BYTES_MAX {
-            return Err(format!("there are more than {COPIES_MAX}, or they have more than {TEXT_BYTES_MAX} bytes"));
+            return Err(SyncError::TooManyAcls { text_bytes_max: TEXT_BYTES_MAX });
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ impl<'a> WantedAcls<'a> {
         Self { acls, adopted, omitted, copied, stored, offered }
     }
 
-    pub(super) fn insert(&mut self, acl: Acl) -> Result<(), String> {
+    pub(super) fn insert(&mut self, acl: Acl) -> Result<(), SyncError> {
         self.offered = self.offered.with(&acl);
         self.offered.check(EFFORT_FACTOR)?;
         if !self.copied.contains(&acl) && !self.acls.contains(&acl) {

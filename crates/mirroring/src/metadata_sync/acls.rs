@@ -8,6 +8,7 @@
 //! and with `allow.everyone.if.no.acl.found` a grant does, too, because it keeps everyone else out.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use dohle_metadata::{MirrorCopy, features};
 use dohle_protocol::messages::describe_acls_response::DescribeAclsResource;
@@ -15,9 +16,9 @@ use dohle_protocol::messages::update_mirror_request::ChangedCopy;
 use dohle_protocol::mirrors::MirrorSeverity::{Error, Note, Warning};
 use dohle_security::{Acl, Cidr, Operation, PatternType, Permission, ResourceType, is_network};
 
-use super::Round;
 use super::acl_sets::{ANY, Names, Volume, WantedAcls};
 use super::copies::MUTUAL;
+use super::{Round, SyncError};
 
 const EVERYONE: &str = "User:*";
 /// Patterns that include a prefix with this ending are taken to include it with any.
@@ -79,7 +80,7 @@ impl Round<'_> {
     /// `None` if the ACLs cannot follow the source. `mirrored` names the topics that do.
     pub(super) fn acl_changes(
         &mut self,
-        described: Result<Option<Vec<DescribeAclsResource>>, String>,
+        described: Result<Option<Vec<DescribeAclsResource>>, SyncError>,
         mirrored: &BTreeSet<String>,
     ) -> Option<AclChanges> {
         let changes = match described {
@@ -95,7 +96,7 @@ impl Round<'_> {
         changes.inspect_err(|reason| self.report_missing_acls(reason)).ok()
     }
 
-    pub(super) fn report_missing_acls(&mut self, reason: &str) {
+    pub(super) fn report_missing_acls(&mut self, reason: &dyn Display) {
         let (severity, effect) = match self.target.config.authorizer() {
             Some(_) => (Error, "ACLs are not copied, and so no new topics either"),
             None => (Warning, "ACLs are not copied"),
@@ -104,7 +105,7 @@ impl Round<'_> {
     }
 
     /// Where this cluster cannot express an ACL, it leaves out a grant, and makes a denial wider.
-    fn storable_acls(&mut self, resources: Vec<DescribeAclsResource>) -> Result<BTreeSet<Acl>, String> {
+    fn storable_acls(&mut self, resources: Vec<DescribeAclsResource>) -> Result<BTreeSet<Acl>, SyncError> {
         let (mut storable, mut volume) = (BTreeSet::new(), Volume::default());
         for (named, entry) in resources.iter().flat_map(|named| named.acls.iter().map(move |entry| (named, entry))) {
             let (Some(resource), Some(operation)) =
@@ -113,7 +114,7 @@ impl Round<'_> {
                 self.findings.add(Note, "ACLs for operations and resources that do not exist here are left out.");
                 continue;
             };
-            let permission = Permission::from_code(entry.permission_type).ok_or("one has an unknown permission")?;
+            let permission = Permission::from_code(entry.permission_type).ok_or(SyncError::UnknownPermission)?;
             let pattern = PatternType::from_code(named.pattern_type).filter(|_| !named.resource_name.is_empty());
             let (name, principal, host) = (named.resource_name.clone(), entry.principal.clone(), entry.host.clone());
             let is_host_usable =
@@ -156,7 +157,7 @@ impl Round<'_> {
         Ok(storable)
     }
 
-    fn compare_acls(&mut self, source: &BTreeSet<Acl>, mirrored: &BTreeSet<String>) -> Result<AclChanges, String> {
+    fn compare_acls(&mut self, source: &BTreeSet<Acl>, mirrored: &BTreeSet<String>) -> Result<AclChanges, SyncError> {
         let image = self.target.image;
         let mut topics = Topics { mirrored: mirrored.iter().map(|it| Names::one(it)).collect(), ..Topics::default() };
         for topic in image.topics().filter(|it| !it.name.is_internal() && !mirrored.contains(it.name.as_str())) {
@@ -232,7 +233,7 @@ impl Round<'_> {
         copied: &'a BTreeSet<Acl>,
         topics: &Topics<'a>,
         wanted: &mut WantedAcls<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
         let belongs_to_mirror = |names: &Names<'a>| {
             let ending = if names.is_prefix { ARBITRARY_ENDING } else { "" };
@@ -299,7 +300,7 @@ impl Round<'_> {
         copied: &'a BTreeSet<Acl>,
         topics: &Topics<'a>,
         wanted: &mut WantedAcls<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
         let is_removed = |acl: &Acl| copied.contains(acl) && !wanted.acls.contains(acl);
         let removed: Vec<&Acl> =
@@ -329,7 +330,7 @@ impl Round<'_> {
         copied: &'a BTreeSet<Acl>,
         topics: &Topics<'a>,
         wanted: &mut WantedAcls<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
         // The users of stopped topics have moved here, and still need their groups when the source is tidied up.
         let moved = copied.iter().filter(is_for_topics).filter(|acl| !is_denial(acl));

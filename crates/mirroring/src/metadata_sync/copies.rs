@@ -8,7 +8,7 @@ use dohle_protocol::messages::update_mirror_request::ChangedCopy;
 use dohle_protocol::mirrors::MirrorSeverity::Warning;
 
 use super::reading::GroupConfigs;
-use super::{COPIES_MAX, Finding, Round};
+use super::{COPIES_MAX, Finding, Round, SyncError};
 
 /// The longest value of a setting.
 const VALUE_BYTES_MAX: usize = 1000;
@@ -16,7 +16,7 @@ const VALUE_BYTES_MAX: usize = 1000;
 pub(super) const MUTUAL: &str = "the source mirrors this cluster, too. Set it in both";
 
 impl Round<'_> {
-    pub(super) fn quota_changes(&mut self, described: Result<Vec<EntryData>, String>) -> Vec<ChangedCopy> {
+    pub(super) fn quota_changes(&mut self, described: Result<Vec<EntryData>, SyncError>) -> Vec<ChangedCopy> {
         let mut wanted = match described.and_then(quota_values) {
             Ok(wanted) => wanted,
             Err(reason) => {
@@ -42,7 +42,7 @@ impl Round<'_> {
         self.differences(wanted, |copy| matches!(copy, MirrorCopy::Quota(..)))
     }
 
-    pub(super) fn group_config_changes(&mut self, described: Result<GroupConfigs, String>) -> Vec<ChangedCopy> {
+    pub(super) fn group_config_changes(&mut self, described: Result<GroupConfigs, SyncError>) -> Vec<ChangedCopy> {
         let described = described.unwrap_or_else(|reason| {
             self.findings.add(Warning, format!("The settings of groups cannot be read: {reason}."));
             GroupConfigs::new()
@@ -101,7 +101,7 @@ impl Round<'_> {
     }
 }
 
-fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>, String> {
+fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>, SyncError> {
     /// A user and a client id.
     const PARTS_MAX: usize = 2;
     /// Kafka has four for one entity. Each gets a copy of the entity's names.
@@ -109,7 +109,7 @@ fn quota_values(entries: Vec<EntryData>) -> Result<BTreeMap<MirrorCopy, String>,
     let mut values = BTreeMap::new();
     for entry in entries {
         if entry.entity.len() > PARTS_MAX || entry.values.len() > LIMITS_MAX || values.len() > COPIES_MAX {
-            return Err("the source has too many".to_owned());
+            return Err(SyncError::TooManyQuotas);
         }
         let mut entity: QuotaEntity = entry.entity.into_iter().map(|it| (it.entity_type, it.entity_name)).collect();
         entity.sort_unstable();

@@ -1,4 +1,4 @@
-//! The requests to the source. Errors are reasons that can follow a colon.
+//! The requests to the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use dohle_protocol::messages::{
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 
-use super::COPIES_MAX;
+use super::{COPIES_MAX, SyncError};
 use crate::source::{SourceCluster, SourceError};
 
 const RESOURCES_PER_REQUEST: usize = 200;
@@ -27,22 +27,9 @@ const ANY: i8 = 1;
 const GROUP_CONFIGS_BYTES_MAX: usize = 8 << 20;
 
 /// The settings that each group has of its own, or why they are unknown.
-pub(super) type GroupConfigs = BTreeMap<String, Result<Vec<(String, String)>, String>>;
+pub(super) type GroupConfigs = BTreeMap<String, Result<Vec<(String, String)>, SyncError>>;
 
-type ConfigAnswers<'a> = BoxStream<'a, Result<Vec<DescribeConfigsResult>, String>>;
-
-/// Explains an error code. `right` is the operation that the request needs.
-pub(super) fn check(code: i16, right: &str) -> Result<(), String> {
-    let lacks = |resource| Err(format!("the mirror's user lacks {right} on the {resource} at the source"));
-    match ErrorCode::from_code(code) {
-        Some(ErrorCode::None) => Ok(()),
-        Some(ErrorCode::ClusterAuthorizationFailed) => lacks("cluster"),
-        Some(ErrorCode::TopicAuthorizationFailed) => lacks("topic"),
-        Some(ErrorCode::GroupAuthorizationFailed) => lacks("group"),
-        Some(error) => Err(format!("the source answers {}", error.name())),
-        None => Err(format!("the source answers with the error {code}")),
-    }
-}
+type ConfigAnswers<'a> = BoxStream<'a, Result<Vec<DescribeConfigsResult>, SyncError>>;
 
 fn if_supported<T>(answer: Result<T, SourceError>) -> Result<Option<T>, SourceError> {
     match answer {
@@ -71,19 +58,19 @@ fn configs(source: &SourceCluster, resource_type: i8, names: Vec<String>) -> Con
         move |resource_name| DescribeConfigsResource { resource_type, resource_name, configuration_keys: None };
     let answers = stream::iter(names).map(resource).chunks(RESOURCES_PER_REQUEST).map(move |resources| async move {
         let answer = source.ask(None, &DescribeConfigsRequest { resources, ..Default::default() }).await;
-        answer.map(|response| response.results).map_err(|error| error.to_string())
+        answer.map(|response| response.results).map_err(SyncError::from)
     });
     answers.buffered(REQUESTS_IN_FLIGHT).boxed()
 }
 
 /// The effective settings of a resource.
-pub(super) fn described(result: DescribeConfigsResult) -> Result<Vec<DescribeConfigsResourceResult>, String> {
-    check(result.error_code, "DescribeConfigs")?;
-    if result.configs.is_empty() { Err("the source lists none".to_owned()) } else { Ok(result.configs) }
+pub(super) fn described(result: DescribeConfigsResult) -> Result<Vec<DescribeConfigsResourceResult>, SyncError> {
+    SyncError::check(result.error_code, "DescribeConfigs")?;
+    if result.configs.is_empty() { Err(SyncError::NoSettings) } else { Ok(result.configs) }
 }
 
 /// `None` if the source has no authorizer.
-pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAclsResource>>, String> {
+pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAclsResource>>, SyncError> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -93,17 +80,17 @@ pub(super) async fn acls(source: &SourceCluster) -> Result<Option<Vec<DescribeAc
         operation: ANY,
         permission_type: ANY,
     };
-    let response = source.ask(None, &request).await.map_err(|error| error.to_string())?;
+    let response = source.ask(None, &request).await?;
     if response.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(None);
     }
-    check(response.error_code, "Describe").map(|()| Some(response.resources))
+    SyncError::check(response.error_code, "Describe").map(|()| Some(response.resources))
 }
 
-pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, String> {
+pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, SyncError> {
     let answer = if_supported(source.ask(None, &DescribeClientQuotasRequest::default()).await);
-    let response = answer.map_err(|error| error.to_string())?.ok_or("Kafka describes them only from 2.6 on")?;
-    check(response.error_code, "DescribeConfigs")?;
+    let response = answer?.ok_or(SyncError::QuotasUnsupported)?;
+    SyncError::check(response.error_code, "DescribeConfigs")?;
     Ok(response.entries.unwrap_or_default())
 }
 
@@ -111,16 +98,16 @@ pub(super) async fn quotas(source: &SourceCluster) -> Result<Vec<EntryData>, Str
 pub(super) async fn group_configs(
     source: &SourceCluster,
     mut groups: BTreeSet<String>,
-) -> Result<GroupConfigs, String> {
+) -> Result<GroupConfigs, SyncError> {
     // Settings of groups came with Kafka 4.0, and so did this version.
     let version = if_supported(source.version_of::<ConsumerGroupDescribeRequest>(None).await);
-    if version.map_err(|error| error.to_string())? < Some(1) {
+    if version? < Some(1) {
         return Ok(GroupConfigs::new());
     }
     groups.extend(configured_groups(source).await?);
     groups.retain(|group| source.config().includes_group(group));
     if groups.len() > COPIES_MAX {
-        return Err(format!("there are more than {COPIES_MAX} groups"));
+        return Err(SyncError::TooManyGroups);
     }
     let (mut found, mut size_bytes) = (GroupConfigs::new(), 0);
     let mut answers = configs(source, GROUP, groups.iter().cloned().collect());
@@ -136,18 +123,18 @@ pub(super) async fn group_configs(
             found.insert(group, own);
         }
         if size_bytes > GROUP_CONFIGS_BYTES_MAX {
-            return Err(format!("they have more than {GROUP_CONFIGS_BYTES_MAX} bytes"));
+            return Err(SyncError::SettingsTooLarge { bytes_max: GROUP_CONFIGS_BYTES_MAX });
         }
     }
-    found.extend(groups.into_iter().map(|group| (group, Err("the source leaves them out".to_owned()))));
+    found.extend(groups.into_iter().map(|group| (group, Err(SyncError::Omitted))));
     Ok(found)
 }
 
 /// The groups with settings. Before Kafka 4.1, or without the right to list them, those to which settings can apply.
-async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, String> {
+async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, SyncError> {
     if source.version_of::<ListConfigResourcesRequest>(None).await.is_ok_and(|version| version >= 1) {
         let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
-        let response = source.ask(None, &request).await.map_err(|error| error.to_string())?;
+        let response = source.ask(None, &request).await?;
         if response.error_code == ErrorCode::None.code() {
             return Ok(response.config_resources.into_iter().map(|it| it.resource_name).collect());
         }
@@ -156,12 +143,12 @@ async fn configured_groups(source: &SourceCluster) -> Result<Vec<String>, String
         .map(move |broker| async move { source.ask(Some(broker), &ListGroupsRequest::default()).await });
     let (mut lists, mut groups) = (lists.buffered(REQUESTS_IN_FLIGHT).boxed(), Vec::new());
     while let Some(list) = lists.next().await {
-        let list = list.map_err(|error| error.to_string())?;
-        check(list.error_code, "Describe")?;
+        let list = list?;
+        SyncError::check(list.error_code, "Describe")?;
         let modern = list.groups.into_iter().filter(|group| !group.group_type.eq_ignore_ascii_case("classic"));
         groups.extend(modern.map(|group| group.group_id));
         if groups.len() > COPIES_MAX {
-            return Err(format!("there are more than {COPIES_MAX} groups"));
+            return Err(SyncError::TooManyGroups);
         }
     }
     Ok(groups)

@@ -38,7 +38,7 @@ use parking_lot::Mutex;
 use super::findings::Findings;
 use super::reading::GroupConfigs;
 use super::topics::Selection;
-use super::{Plan, Round, SyncTarget};
+use super::{Plan, Round, SyncError, SyncTarget};
 use crate::{CopyFence, Destination};
 
 /// Reads `allow|deny USER[@HOST] read|write topic|group|cluster NAME`, where `~` ends a prefix.
@@ -95,8 +95,10 @@ fn source(topics: &[&str], acls: &[&'static str]) -> Source {
     }
 }
 
-fn answer<T, U>(items: Option<&Vec<T>>, describe: impl Fn(&T) -> U) -> Result<Vec<U>, String> {
-    items.map(|items| items.iter().map(describe).collect()).ok_or("no answer".to_owned())
+fn answer<T, U>(items: Option<&Vec<T>>, describe: impl Fn(&T) -> U) -> Result<Vec<U>, SyncError> {
+    items
+        .map(|items| items.iter().map(describe).collect())
+        .ok_or(crate::SourceError::Unreachable("no answer".to_owned()).into())
 }
 
 #[derive(Debug)]
@@ -118,13 +120,21 @@ struct Cluster {
 }
 
 impl Destination for Cluster {
-    fn update(&self, request: UpdateMirrorRequest) -> BoxFuture<'_, Result<UpdateMirrorResponse, String>> {
+    fn update(
+        &self,
+        request: UpdateMirrorRequest,
+    ) -> BoxFuture<'_, Result<UpdateMirrorResponse, crate::DestinationError>> {
         let response = self.controller.lock().update_mirror(&request, Duration::ZERO);
         self.requests.lock().push(request);
-        ready(response.error_message.clone().map_or(Ok(response), Err)).boxed()
+        ready(crate::DestinationError::check(response.error_code, response.error_message.as_deref()).map(|()| response))
+            .boxed()
     }
 
-    fn sync(&self, _: BrokerId, _: SyncMirrorRequest) -> BoxFuture<'_, Result<SyncMirrorResponse, String>> {
+    fn sync(
+        &self,
+        _: BrokerId,
+        _: SyncMirrorRequest,
+    ) -> BoxFuture<'_, Result<SyncMirrorResponse, crate::DestinationError>> {
         unreachable!()
     }
 
@@ -549,7 +559,7 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
     for (quotas, group, expected) in [
         (Some(vec![(Some("bob"), 1.0), (Some("own"), 2.0), (None, 3.0)]), setting("earliest"), "1 9 earliest"),
         (Some(vec![(Some("bob"), 2.0), (Some("own"), 9.0)]), setting("latest"), "2 9 latest"),
-        (None, Err("no answer".to_owned()), "2 9 latest"),
+        (None, Err(crate::SourceError::Unreachable("no answer".to_owned()).into()), "2 9 latest"),
         (Some(Vec::new()), Ok(Vec::new()), "9"),
     ] {
         (source.quotas, source.groups) = (quotas, GroupConfigs::from([("g".to_owned(), group)]));

@@ -11,7 +11,7 @@ use dohle_protocol::messages::{DescribeMirrorsResponse, MetadataResponse};
 use dohle_protocol::mirrors::MirrorSeverity::{Error, Note};
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState};
 
-use super::reading::check;
+use super::error::{SyncError, TopicObstacle};
 use super::{BATCH_SIZE, Round};
 
 /// The topics of the source that concern a mirror.
@@ -32,7 +32,7 @@ impl Round<'_> {
     /// The topics that the source copies from this cluster. Also notes whether it has a mirror of this cluster.
     pub(super) fn returning_topics(&mut self, described: Option<DescribeMirrorsResponse>) -> BTreeSet<String> {
         let described = described.unwrap_or_default();
-        if let Err(reason) = check(described.error_code, "Describe") {
+        if let Err(reason) = SyncError::check(described.error_code, "Describe") {
             self.findings.add(Note, format!("It is unknown whether the source mirrors this cluster: {reason}."));
         }
         let cluster_id = self.target.cluster_id;
@@ -58,7 +58,12 @@ impl Round<'_> {
         selection
     }
 
-    fn select_topic(&self, name: &str, topic: &MetadataResponseTopic, selection: &mut Selection) -> Result<(), String> {
+    fn select_topic(
+        &self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+        selection: &mut Selection,
+    ) -> Result<(), TopicObstacle> {
         let (image, partitions) = (self.target.image, &topic.partitions);
         let (topic_id, source_topic_id, state) = match image.topic(name) {
             None if self.is_running() => (Uuid::ZERO, topic.topic_id, MirrorState::Mirroring),
@@ -66,14 +71,9 @@ impl Round<'_> {
             Some(local) => {
                 let entry = image.mirrors().topic(local.id);
                 // The topics of deleted mirrors have an empty name for theirs.
-                let entry = entry.filter(|it| !it.mirror_name.is_empty()).ok_or(
-                    "this cluster has another topic of that name. Delete that, or add the name to topics.exclude",
-                )?;
+                let entry = entry.filter(|it| !it.mirror_name.is_empty()).ok_or(TopicObstacle::NameTaken)?;
                 if entry.mirror_name != self.target.name {
-                    return Err(format!(
-                        "it belongs to the mirror {} here. Add it to topics.exclude",
-                        entry.mirror_name
-                    ));
+                    return Err(TopicObstacle::OtherMirror(entry.mirror_name.clone()));
                 }
                 if !entry.state.follows_source() {
                     return Ok(());
@@ -82,8 +82,7 @@ impl Round<'_> {
                 if !may_be_same(topic.topic_id, entry.source_topic_id.0)
                     || failures.any(|(_, failure)| failure.cause == MirrorFailureCause::Replaced)
                 {
-                    let remedy = MirrorFailureCause::Replaced.remedy().trim_end_matches('.');
-                    return Err(format!("it has been replaced there. {remedy}"));
+                    return Err(TopicObstacle::Replaced);
                 }
                 (local.id.0, entry.source_topic_id.0, entry.state)
             }
@@ -92,9 +91,9 @@ impl Round<'_> {
         if state == MirrorState::Paused {
             return Ok(());
         }
-        check(topic.error_code, "Describe")?;
+        SyncError::check(topic.error_code, "Describe")?;
         if partitions.len() < image.topic(name).map_or(1, |local| local.partition_count()) {
-            return Err(format!("it has only {} partitions there", partitions.len()));
+            return Err(TopicObstacle::FewerPartitions(partitions.len()));
         }
         // A reassignment adds replicas for a while.
         let replicas = partitions.iter().map(|it| it.replica_nodes.len()).filter(|count| *count > 0).min();
@@ -115,7 +114,7 @@ impl Round<'_> {
     pub(super) fn topic_change(
         &mut self,
         mut topic: CopiedTopic,
-        configs: Result<Vec<DescribeConfigsResourceResult>, String>,
+        configs: Result<Vec<DescribeConfigsResourceResult>, SyncError>,
     ) -> Option<CopiedTopic> {
         let (image, name) = (self.target.image, &topic.name);
         match configs {

@@ -1,4 +1,4 @@
-//! Why the source has not answered.
+//! Why the source has not done what it was asked.
 
 use std::io::ErrorKind;
 
@@ -10,7 +10,7 @@ use super::security::Protection;
 
 const REASON_CHARACTERS_MAX: usize = 600;
 
-/// Why a request to the source has no response. A message is a single short line without secrets.
+/// Why a request to the source has no result. A message is a single short line without secrets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// This broker cannot use the security settings, or the files that they name.
@@ -28,6 +28,9 @@ pub enum SourceError {
     /// The response cannot be decoded, or exceeds a limit.
     #[error("a response of the source cannot be used: {0}")]
     Malformed(String),
+    /// The response has this error code.
+    #[error("the source answers {}", error_name(*.0))]
+    Refused(i16),
     /// The metadata of the source does not list this broker.
     #[error("broker {0} of the source is not available")]
     UnknownBroker(BrokerId),
@@ -43,7 +46,16 @@ pub enum SourceError {
     },
 }
 
+fn error_name(code: i16) -> String {
+    ErrorCode::from_code(code).map_or_else(|| format!("with the error {code}"), |error| error.name().to_owned())
+}
+
 impl SourceError {
+    /// Checks the error code of a response.
+    pub(crate) fn check(code: i16) -> Result<(), Self> {
+        if code == ErrorCode::None.code() { Ok(()) } else { Err(Self::Refused(code)) }
+    }
+
     pub(super) fn of_call(error: &CallError, address: &str, protection: &dyn Protection) -> Self {
         let reason = single_line(&protection.redact(&error.to_string()));
         match error {

@@ -1,4 +1,4 @@
-//! Repeats failed operations, because one failure among thousands must not end a command.
+//! Repeats operations after a transient error, because one failure among thousands must not end a command.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ async fn retry<T, F: Future<Output = Result<T, BucketError>>>(operation: impl Fn
     let mut backoff = BACKOFF;
     while !backoff.has_reached_max() {
         match operation().await {
-            Err(BucketError::Failed(_)) => {}
+            Err(error) if error.is_transient() => {}
             other => return other,
         }
         tokio::time::sleep(backoff.next_pause()).await;
@@ -53,5 +53,26 @@ impl Bucket for PatientBucket {
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
         retry(|| self.0.delete(keys)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_outage_is_waited_for() {
+        let errors = [BucketError::Unavailable, BucketError::Denied, BucketError::Unsuitable, BucketError::Conflict];
+        for (error, expected) in errors.into_iter().zip([7, 1, 1, 1]) {
+            let attempts = Cell::new(0);
+            let fail = || async {
+                attempts.set(attempts.get() + 1);
+                Err::<(), _>(error(String::new()))
+            };
+            retry(fail).await.unwrap_err();
+            assert_eq!(attempts.get(), expected, "{:?}", error(String::new()));
+        }
     }
 }

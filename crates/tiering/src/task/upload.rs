@@ -31,7 +31,7 @@ async fn put(remote: &RemotePartition, key: String, bytes: Bytes) -> Result<(), 
     loop {
         let attempt = async { Ok(remote.store.writable().await?.put(&key, bytes.clone()).await?) };
         match (attempt.await, pauses.next()) {
-            (Err(TieringError::Bucket(_)), Some(pause)) => sleep(pause).await,
+            (Err(TieringError::Bucket(error)), Some(pause)) if error.is_transient() => sleep(pause).await,
             (result, _) => return result,
         }
     }
