@@ -53,6 +53,7 @@ mod scenario;
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
 mod share_consumer;
 mod shrinking;
+mod site;
 mod slow_disks;
 mod throttling;
 mod tiering;

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 
 use super::clients::{ABORTED, bookmark};
 use super::model::generation_of;
-use super::records::{Content, Log};
 use super::run::{APPLICATION, INPUT, LEDGER, OUTPUT, PARTITIONS, Run};
-use super::site::{Partition, Site, until, wait_for};
+use crate::site::records::{Content, Log};
+use crate::site::{Partition, Site, until, wait_for};
 
 impl Run<'_> {
     /// Reads from a running mirror, and tries to write to it. Never ends.

@@ -3,10 +3,10 @@
 use dohle_protocol::ErrorCode;
 use tokio::join;
 
-use super::records::Entry;
 use super::run::{APPLICATION, INPUT, LEDGER, OUTPUT, Phase, Run};
-use super::site::{Answer, Partition, Site, until};
 use crate::finding::Role;
+use crate::site::records::Entry;
+use crate::site::{Answer, Partition, Site, until};
 use crate::transactional::{Producer, Versions};
 
 /// How the values of a transaction end that is going to be aborted.

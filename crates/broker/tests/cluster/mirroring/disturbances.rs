@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::operator::PREFERRED;
 use super::run::{INPUT, LEDGER, OUTPUT, Run};
-use super::site::Site;
 use crate::faults::{Fault, Ongoing};
 use crate::moves::Operator;
+use crate::site::Site;
+use crate::site::operator::PREFERRED;
 
 /// Without a limit, the operator might never find the calm that a cut-over needs.
 const FAULTS_MAX: usize = 6;

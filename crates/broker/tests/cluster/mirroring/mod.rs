@@ -7,11 +7,8 @@ mod checks;
 mod clients;
 mod disturbances;
 mod model;
-mod operator;
-mod records;
 mod run;
 mod scenarios;
-mod site;
 
 use crate::cases::{Cases, run_seeds};
 

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use dohle_metadata::mirrors::EPOCH_DISTANCE;
 
-use super::records::{Content, Entry, Log, key_and_value};
-use super::site::Partition;
+use crate::site::Partition;
+use crate::site::records::{Content, Entry, Log, key_and_value};
 
 pub(super) const GENERATIONS: usize = 3;
 

@@ -16,9 +16,9 @@ use tokio::{join, select};
 
 use super::clients::{Clients, bookmark};
 use super::model::{GENERATIONS, Model};
-use super::site::{Layout, ONE, Partition, STEP, Site, THREE, simulate, until, wait_for};
 use crate::cases::{Cases, note};
 use crate::faults::Fault;
+use crate::site::{Layout, ONE, Partition, STEP, Site, THREE, simulate, until, wait_for};
 
 /// An idempotent producer writes it, and the application reads it.
 pub(super) const INPUT: Partition = ("orders", 0);

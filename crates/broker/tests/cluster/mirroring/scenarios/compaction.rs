@@ -3,8 +3,8 @@
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror, unnoticed};
-use crate::mirroring::records::Content;
-use crate::mirroring::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
+use crate::site::records::Content;
+use crate::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
 
 #[test]

@@ -7,8 +7,8 @@ use dohle_protocol::mirrors::MirrorOperation::Recover;
 
 use super::{EVENTS, TOPIC, mirror, unnoticed};
 use crate::finding::Role;
-use crate::mirroring::operator::{Settings, UNCLEAN};
-use crate::mirroring::site::{ONE, Site, THREE, simulate, until, wait_for};
+use crate::site::operator::{Settings, UNCLEAN};
+use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
 use crate::slow_disks::FolderCopy;
 
 const JOBS: Role<'_> = Role::GroupCoordinator("jobs");

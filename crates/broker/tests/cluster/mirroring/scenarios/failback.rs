@@ -3,8 +3,8 @@
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{EVENTS, TOPIC, mirror};
-use crate::mirroring::operator::UNCLEAN;
-use crate::mirroring::site::{ONE, Site, THREE, simulate, until, wait_for};
+use crate::site::operator::UNCLEAN;
+use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
 
 async fn split(east: &Site<'_>, west: &Site<'_>) {
     mirror(east, west, &[], &["shared"]).await;

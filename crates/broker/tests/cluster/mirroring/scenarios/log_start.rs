@@ -3,7 +3,7 @@
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{EVENTS, TOPIC, catch_up, mirror, unnoticed};
-use crate::mirroring::site::{ONE, THREE, simulate, until, wait_for};
+use crate::site::{ONE, THREE, simulate, until, wait_for};
 
 #[test]
 fn first_copy_begins_within_a_batch_or_at_the_end_of_an_empty_log() {

@@ -14,7 +14,7 @@ use dohle_protocol::mirrors::MirrorOperation;
 use super::{EVENTS, TOPIC, mirror};
 use crate::client::Client;
 use crate::finding::error;
-use crate::mirroring::site::{Layout, ONE, Site, simulate, wait_for};
+use crate::site::{Layout, ONE, Site, simulate, wait_for};
 use crate::world::address_of;
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\

@@ -9,8 +9,8 @@ mod offsets;
 mod stopping;
 mod tiered;
 
-use super::operator::Settings;
-use super::site::{Partition, Site};
+use crate::site::operator::Settings;
+use crate::site::{Partition, Site};
 
 const TOPIC: &str = "events";
 const EVENTS: Partition = (TOPIC, 0);

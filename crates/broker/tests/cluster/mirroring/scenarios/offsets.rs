@@ -4,7 +4,7 @@ use dohle_protocol::messages::DeleteGroupsRequest;
 
 use super::{EVENTS, TOPIC, catch_up, mirror};
 use crate::finding::Role;
-use crate::mirroring::site::{Layout, ONE, Partition, THREE, simulate, until, wait_for};
+use crate::site::{Layout, ONE, Partition, THREE, simulate, until, wait_for};
 
 const GROUP: &str = "readers";
 const OUTPUT: Partition = (TOPIC, 1);

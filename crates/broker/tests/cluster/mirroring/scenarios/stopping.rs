@@ -5,9 +5,9 @@ use dohle_protocol::mirrors::{MirrorOperation, MirrorState};
 use dohle_seams::Disk;
 
 use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror};
-use crate::mirroring::operator::{Settings, UNCLEAN};
-use crate::mirroring::records::Content;
-use crate::mirroring::site::{Layout, ONE, STEP, Site, THREE, simulate, until, wait_for};
+use crate::site::operator::{Settings, UNCLEAN};
+use crate::site::records::Content;
+use crate::site::{Layout, ONE, STEP, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
 
 /// Mirrors the first batches of two producers, and returns their ids.

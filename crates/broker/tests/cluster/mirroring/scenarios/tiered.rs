@@ -1,8 +1,8 @@
 //! Tiered storage on either side.
 
 use super::{EVENTS, TOPIC, catch_up, mirror};
-use crate::mirroring::operator::Settings;
-use crate::mirroring::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
+use crate::site::operator::Settings;
+use crate::site::{Layout, ONE, Site, THREE, simulate, until, wait_for};
 
 const PROPERTIES: &str = "remote.log.storage.system.enable=true\nremote.log.manager.task.interval.ms=500\n";
 const SMALL_SEGMENTS: Settings<'_> = &[("segment.ms", "1")];

@@ -17,7 +17,7 @@ use dohle_protocol::messages::{
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, crc_is_right, records};
 use dohle_seams::{Disk, OpenMode};
 
-use super::site::{Answer, Partition, Site, until, wait_for};
+use super::{Answer, Partition, Site, until, wait_for};
 use crate::client::next_batch;
 use crate::finding::Role;
 use crate::transactional::{Producer, Versions};
@@ -25,7 +25,7 @@ use crate::transactional::{Producer, Versions};
 const EARLIEST: i64 = -2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Content {
+pub(crate) enum Content {
     /// A key, and a value unless it is a tombstone.
     Data(String, Option<String>),
     Abort,
@@ -35,35 +35,35 @@ pub(super) enum Content {
 
 /// A record, with those fields of its batch that compaction keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) epoch: i32,
+pub(crate) struct Entry {
+    pub(crate) epoch: i32,
     /// Its id, its epoch and the first sequence number.
-    pub(super) producer: (i64, i16, i32),
-    pub(super) is_transactional: bool,
-    pub(super) timestamp: i64,
-    pub(super) content: Content,
+    pub(crate) producer: (i64, i16, i32),
+    pub(crate) is_transactional: bool,
+    pub(crate) timestamp: i64,
+    pub(crate) content: Content,
 }
 
 impl Entry {
-    pub(super) fn value(&self) -> Option<&str> {
+    pub(crate) fn value(&self) -> Option<&str> {
         if let Content::Data(_, value) = &self.content { value.as_deref() } else { None }
     }
 }
 
 /// The records from one offset to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Log {
-    pub(super) start: i64,
-    pub(super) end: i64,
-    pub(super) entries: BTreeMap<i64, Entry>,
+pub(crate) struct Log {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    pub(crate) entries: BTreeMap<i64, Entry>,
 }
 
 impl Log {
-    pub(super) fn starting_at(start: i64) -> Self {
+    pub(crate) fn starting_at(start: i64) -> Self {
         Self { start, end: start, ..Self::default() }
     }
 
-    pub(super) fn append(&mut self, mut bytes: Bytes) {
+    pub(crate) fn append(&mut self, mut bytes: Bytes) {
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         while let Some(batch) = next_batch(&mut bytes) {
             let header = BatchHeader::decode(&batch).unwrap();
@@ -90,11 +90,11 @@ impl Log {
         }
     }
 
-    pub(super) fn values(&self) -> Vec<&str> {
+    pub(crate) fn values(&self) -> Vec<&str> {
         self.entries.values().filter_map(Entry::value).collect()
     }
 
-    pub(super) fn has(&self, content: &Content) -> bool {
+    pub(crate) fn has(&self, content: &Content) -> bool {
         self.entries.values().any(|entry| entry.content == *content)
     }
 }
@@ -106,7 +106,7 @@ fn unless_failed<T>(code: i16, value: T) -> std::io::Result<Result<T, i16>> {
 impl Site<'_> {
     /// Sends one batch, perhaps with a producer id and a sequence number. A record is `KEY=VALUE`, the tombstone
     /// `KEY=`, or a value that is its own key.
-    pub(super) async fn send(&self, to: Partition, producer: Option<(i64, i32)>, records: &[&str]) -> Answer<i64> {
+    pub(crate) async fn send(&self, to: Partition, producer: Option<(i64, i32)>, records: &[&str]) -> Answer<i64> {
         let mut batch = BatchBuilder::new(Compression::None);
         if let Some((id, sequence)) = producer {
             batch = batch.producer(id, 0, sequence);
@@ -118,24 +118,24 @@ impl Site<'_> {
     }
 
     /// Writes a batch for each record.
-    pub(super) async fn write(&self, to: Partition, records: &[&str]) {
+    pub(crate) async fn write(&self, to: Partition, records: &[&str]) {
         for record in records {
             until(async || self.send(to, None, &[record]).await).await;
         }
     }
 
-    pub(super) async fn producer_id(&self) -> i64 {
+    pub(crate) async fn producer_id(&self) -> i64 {
         until(async || self.ask_any(async |client| client.init_producer_id().await).await.map_err(|it| it.code())?)
             .await
     }
 
     /// Also aborts the transaction of the last producer with that id.
-    pub(super) async fn transactional_producer(&self, id: &str, versions: Versions) -> Producer {
+    pub(crate) async fn transactional_producer(&self, id: &str, versions: Versions) -> Producer {
         let role = Role::TransactionCoordinator(id);
         until(async || self.ask(role, async |client| Producer::begin(client, id, versions).await).await).await
     }
 
-    pub(super) async fn send_in_transaction(&self, by: &mut Producer, to: Partition, records: &[&str]) -> Answer<i64> {
+    pub(crate) async fn send_in_transaction(&self, by: &mut Producer, to: Partition, records: &[&str]) -> Answer<i64> {
         let records: Vec<_> = records.iter().copied().map(key_and_value).collect();
         let coordinator = Role::TransactionCoordinator(&by.transactional_id);
         self.ask(coordinator, async |client| by.add(client, to.0, to.1).await).await?;
@@ -143,12 +143,12 @@ impl Site<'_> {
         self.ask(Role::Leader(to.0, to.1), async |client| by.produce_records(client, to.0, to.1, &records).await).await
     }
 
-    pub(super) async fn end_transaction(&self, producer: &mut Producer, commits: bool) -> Answer<()> {
+    pub(crate) async fn end_transaction(&self, producer: &mut Producer, commits: bool) -> Answer<()> {
         let id = producer.transactional_id.clone();
         self.ask(Role::TransactionCoordinator(&id), async |client| producer.end(client, commits).await).await
     }
 
-    pub(super) async fn delete_records(&self, (topic, partition_index): Partition, offset: i64) -> Answer<()> {
+    pub(crate) async fn delete_records(&self, (topic, partition_index): Partition, offset: i64) -> Answer<()> {
         let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
         let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
@@ -159,7 +159,7 @@ impl Site<'_> {
         .await
     }
 
-    pub(super) async fn commit(&self, group: &str, (topic, partition_index): Partition, offset: i64) -> Answer<()> {
+    pub(crate) async fn commit(&self, group: &str, (topic, partition_index): Partition, offset: i64) -> Answer<()> {
         let partitions =
             vec![OffsetCommitRequestPartition { partition_index, committed_offset: offset, ..Default::default() }];
         let topics = vec![OffsetCommitRequestTopic { name: topic.to_owned(), partitions, ..Default::default() }];
@@ -172,12 +172,12 @@ impl Site<'_> {
     }
 
     /// The offset of a group, or -1.
-    pub(super) async fn offset(&self, group: &str, (topic, index): Partition) -> i64 {
+    pub(crate) async fn offset(&self, group: &str, (topic, index): Partition) -> i64 {
         let role = Role::GroupCoordinator(group);
         until(async || self.ask(role, async |client| client.stable_offset(group, topic, index).await).await).await
     }
 
-    pub(super) async fn log_start(&self, (topic, partition_index): Partition) -> Answer<i64> {
+    pub(crate) async fn log_start(&self, (topic, partition_index): Partition) -> Answer<i64> {
         let partitions = vec![ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: EARLIEST }];
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
@@ -190,7 +190,7 @@ impl Site<'_> {
     }
 
     /// Reads up to the high watermark.
-    pub(super) async fn read_from(&self, (topic, partition): Partition, start: i64) -> Answer<Log> {
+    pub(crate) async fn read_from(&self, (topic, partition): Partition, start: i64) -> Answer<Log> {
         let mut log = Log::starting_at(start);
         loop {
             let asked = FetchPartition { partition, fetch_offset: log.end, ..Default::default() };
@@ -211,12 +211,12 @@ impl Site<'_> {
         }
     }
 
-    pub(super) async fn read(&self, partition: Partition) -> Log {
+    pub(crate) async fn read(&self, partition: Partition) -> Log {
         until(async || self.read_from(partition, self.log_start(partition).await?).await).await
     }
 
     /// The values that a consumer with `read_committed` gets, once it can read up to `end`.
-    pub(super) async fn read_committed(&self, (topic, index): Partition, end: i64) -> Vec<String> {
+    pub(crate) async fn read_committed(&self, (topic, index): Partition, end: i64) -> Vec<String> {
         let read = async || {
             let start = self.log_start((topic, index)).await?;
             self.ask(Role::Leader(topic, index), async |client| client.read_committed(topic, index, start).await).await
@@ -231,12 +231,12 @@ impl Site<'_> {
     }
 
     /// The base offset of the first segment on the disk of a node, or 0.
-    pub(super) fn first_segment(&self, node: u8, partition: Partition) -> i64 {
+    pub(crate) fn first_segment(&self, node: u8, partition: Partition) -> i64 {
         self.segments(node, partition).first().and_then(|path| path.file_stem()?.to_str()?.parse().ok()).unwrap_or(0)
     }
 
     /// What the disk of a node has from an offset on.
-    pub(super) fn stored(&self, node: u8, partition: Partition, start: i64) -> Log {
+    pub(crate) fn stored(&self, node: u8, partition: Partition, start: i64) -> Log {
         let mut log = Log::starting_at(start);
         for path in self.segments(node, partition) {
             log.append(self.world().disk(self.machine(node)).read_to_end(&path).unwrap().into());
@@ -245,7 +245,7 @@ impl Site<'_> {
     }
 
     /// Removes the last batch from the disk of a node that is down.
-    pub(super) fn lose_last_batch(&self, node: u8, partition: Partition) {
+    pub(crate) fn lose_last_batch(&self, node: u8, partition: Partition) {
         let path = self.segments(node, partition).pop().unwrap();
         let disk = self.world().disk(self.machine(node)).clone();
         let mut bytes = Bytes::from(disk.read_to_end(&path).unwrap());
@@ -255,14 +255,14 @@ impl Site<'_> {
     }
 
     /// Waits until all replicas are in sync, and returns their nodes.
-    pub(super) async fn wait_until_in_sync(&self, partition: Partition) -> Vec<u8> {
+    pub(crate) async fn wait_until_in_sync(&self, partition: Partition) -> Vec<u8> {
         let placement = async || until(async || self.placement(partition).await).await;
         let whole = wait_for(placement, |it| it.leader_id > 0 && it.isr_nodes.len() == it.replica_nodes.len()).await;
         whole.replica_nodes.into_iter().map(|node| node.try_into().unwrap()).collect()
     }
 
     /// Waits until consumers get the same log from both clusters, and all replicas here have it.
-    pub(super) async fn wait_for_copy(&self, source: &Site<'_>, partition: Partition) -> Log {
+    pub(crate) async fn wait_for_copy(&self, source: &Site<'_>, partition: Partition) -> Log {
         let both = async || (source.read(partition).await, self.read(partition).await);
         let (log, _) = wait_for(both, |(original, copy)| original == copy).await;
         for node in self.wait_until_in_sync(partition).await {
@@ -273,7 +273,7 @@ impl Site<'_> {
     }
 }
 
-pub(super) fn key_and_value(record: &str) -> (String, Option<String>) {
+pub(crate) fn key_and_value(record: &str) -> (String, Option<String>) {
     let (key, value) = record.split_once('=').unwrap_or((record, record));
     (key.to_owned(), (!value.is_empty()).then(|| value.to_owned()))
 }

@@ -12,7 +12,7 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorState};
 
-use super::site::{Answer, Partition, Site, succeeded, until, wait_for};
+use super::{Answer, Partition, Site, succeeded, until, wait_for};
 use crate::moves::assign;
 
 const MIRROR: &str = "standby";
@@ -22,10 +22,10 @@ const SETTINGS: [(&str, &str); 3] = [
     ("request.timeout.ms", "3000"),
 ];
 /// The types of elections.
-pub(super) const PREFERRED: i8 = 0;
-pub(super) const UNCLEAN: i8 = 1;
+pub(crate) const PREFERRED: i8 = 0;
+pub(crate) const UNCLEAN: i8 = 1;
 
-pub(super) type Settings<'a> = &'a [(&'a str, &'a str)];
+pub(crate) type Settings<'a> = &'a [(&'a str, &'a str)];
 
 fn request(operation: MirrorOperation) -> AlterMirrorRequest {
     AlterMirrorRequest { name: MIRROR.to_owned(), operation: operation.code(), ..Default::default() }
@@ -40,25 +40,25 @@ fn connecting(operation: MirrorOperation, source: &Site<'_>, settings: Settings<
 }
 
 impl Site<'_> {
-    pub(super) async fn create_topic(&self, name: &str, partitions: i32, settings: Settings<'_>) {
+    pub(crate) async fn create_topic(&self, name: &str, partitions: i32, settings: Settings<'_>) {
         let create =
             async || self.ask_any(async |it| it.try_to_create_topic(name, partitions, -1, settings).await).await;
         wait_for(create, |answer| matches!(answer, Ok((0, _)))).await.unwrap();
     }
 
-    pub(super) async fn delete_topic(&self, name: &str) {
+    pub(crate) async fn delete_topic(&self, name: &str) {
         let request =
             DeleteTopicsRequest { topic_names: vec![name.to_owned()], timeout_ms: 1000, ..Default::default() };
         assert_eq!(self.call_any(5, &request).await.responses[0].error_code, 0);
     }
 
-    pub(super) async fn add_partitions(&self, name: &str, count: i32) -> Answer<()> {
+    pub(crate) async fn add_partitions(&self, name: &str, count: i32) -> Answer<()> {
         let topics = vec![CreatePartitionsTopic { name: name.to_owned(), count, assignments: None }];
         let request = CreatePartitionsRequest { topics, timeout_ms: 1000, validate_only: false };
         succeeded(self.call_any(3, &request).await.results[0].error_code)
     }
 
-    pub(super) async fn configure(&self, topic: &str, settings: Settings<'_>) {
+    pub(crate) async fn configure(&self, topic: &str, settings: Settings<'_>) {
         for (name, value) in settings {
             let set = async || self.ask_any(async |client| client.set_config(2, topic, name, value).await).await;
             assert_eq!(until(set).await, None);
@@ -66,16 +66,16 @@ impl Site<'_> {
     }
 
     /// Begins a reassignment, unless the cluster is too disturbed.
-    pub(super) async fn assign(&self, (topic, index): Partition, replicas: &[i32]) -> Option<()> {
+    pub(crate) async fn assign(&self, (topic, index): Partition, replicas: &[i32]) -> Option<()> {
         self.ask_any(async |client| assign(client, topic, index, replicas).await).await.ok()?
     }
 
     /// Asks for elections in all partitions, which may fail.
-    pub(super) async fn elect(&self, election_type: i8) {
+    pub(crate) async fn elect(&self, election_type: i8) {
         self.call_any(2, &ElectLeadersRequest { election_type, topic_partitions: None, timeout_ms: 500 }).await;
     }
 
-    pub(super) async fn make_leader(&self, partition: Partition, node: i32, election_type: i8) {
+    pub(crate) async fn make_leader(&self, partition: Partition, node: i32, election_type: i8) {
         let elect = async || {
             self.elect(election_type).await;
             until(async || self.placement(partition).await).await
@@ -84,7 +84,7 @@ impl Site<'_> {
     }
 
     /// Moves a partition, and lets the first of the replicas lead.
-    pub(super) async fn place(&self, partition: Partition, replicas: &[i32]) {
+    pub(crate) async fn place(&self, partition: Partition, replicas: &[i32]) {
         wait_for(async || self.assign(partition, replicas).await, Option::is_some).await;
         let placement = async || until(async || self.placement(partition).await).await;
         wait_for(placement, |it| it.replica_nodes == replicas && it.isr_nodes.len() == replicas.len()).await;
@@ -115,26 +115,26 @@ impl Site<'_> {
     }
 
     /// Makes one attempt at an operation on the whole mirror.
-    pub(super) async fn try_to(&self, operation: MirrorOperation) -> Result<(), String> {
+    pub(crate) async fn try_to(&self, operation: MirrorOperation) -> Result<(), String> {
         self.send_change(&request(operation)).await
     }
 
-    pub(super) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
+    pub(crate) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
         self.raise_dohle_version().await;
         let replicas = self.layout.nodes.to_string();
         let settings = [settings, &[("mirror.replication.factor", &replicas)]].concat();
         self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, &settings)).await;
     }
 
-    pub(super) async fn pause(&self) {
+    pub(crate) async fn pause(&self) {
         self.change_to(MirrorState::Paused, &request(MirrorOperation::Pause)).await;
     }
 
-    pub(super) async fn resume(&self) {
+    pub(crate) async fn resume(&self) {
         until(async || self.try_to(MirrorOperation::Resume).await).await;
     }
 
-    pub(super) async fn make_read_only(&self, topics: &[&str]) {
+    pub(crate) async fn make_read_only(&self, topics: &[&str]) {
         self.raise_dohle_version().await;
         let topics = topics.iter().map(|name| AlteredTopic { name: (*name).to_owned(), ..Default::default() });
         let operation = MirrorOperation::MakeReadOnly.code();
@@ -142,26 +142,26 @@ impl Site<'_> {
         until(async || self.send_change(&request).await).await;
     }
 
-    pub(super) async fn fail_over(&self) {
+    pub(crate) async fn fail_over(&self) {
         self.change_to(MirrorState::Stopped, &request(MirrorOperation::ForceStop)).await;
         self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code()).await;
     }
 
-    pub(super) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
+    pub(crate) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
         let request = CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 15_000 };
         let response = self.call(self.mirror_coordinator().await, 0, &request).await;
         tracing::info!(site = self.index, ?response, "cut-over");
         response
     }
 
-    pub(super) async fn cut_over(&self) {
+    pub(crate) async fn cut_over(&self) {
         let attempt = async || (self.try_to_cut_over().await, self.describe().await);
         let _ = wait_for(attempt, |it| it.1.mirrors.iter().any(|it| it.state == MirrorState::Stopped.code())).await;
         self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code()).await;
     }
 
     /// Lets so many topics follow the cluster that has mirrored them.
-    pub(super) async fn reverse(&self, source: &Site<'_>, topic_count: usize, may_truncate: bool) {
+    pub(crate) async fn reverse(&self, source: &Site<'_>, topic_count: usize, may_truncate: bool) {
         self.raise_dohle_version().await;
         let request = connecting(MirrorOperation::Reverse, source, &[]);
         let configs = request.configs.iter().cloned();
@@ -186,7 +186,7 @@ impl Site<'_> {
     }
 
     /// What some node knows.
-    pub(super) async fn describe(&self) -> DescribeMirrorsResponse {
+    pub(crate) async fn describe(&self) -> DescribeMirrorsResponse {
         until(async || self.describe_at(self.any_node()).await).await
     }
 
@@ -195,13 +195,13 @@ impl Site<'_> {
     }
 
     /// Waits until the description by the coordinator meets a condition.
-    pub(super) async fn wait_for_mirror(&self, holds: impl Fn(&DescribedMirror) -> bool) {
+    pub(crate) async fn wait_for_mirror(&self, holds: impl Fn(&DescribedMirror) -> bool) {
         let describe = async || self.describe_at(self.mirror_coordinator().await).await.unwrap_or_default();
         wait_for(describe, |it| it.mirrors.iter().any(|mirror| mirror.is_coordinator && holds(mirror))).await;
     }
 
     /// Waits until offsets are copied that are read from now on.
-    pub(super) async fn wait_for_offsets(&self) {
+    pub(crate) async fn wait_for_offsets(&self) {
         let since_ms = self.now_ms();
         // The answer may be held up on its way, which makes the age seem smaller.
         let fresh = async || {
@@ -212,14 +212,14 @@ impl Site<'_> {
             .await;
     }
 
-    pub(super) async fn wait_for_topics(&self, holds: impl Fn(&DescribedTopic) -> bool) -> Vec<DescribedTopic> {
+    pub(crate) async fn wait_for_topics(&self, holds: impl Fn(&DescribedTopic) -> bool) -> Vec<DescribedTopic> {
         wait_for(async || self.describe().await, |it| !it.topics.is_empty() && it.topics.iter().all(&holds))
             .await
             .topics
     }
 
     /// Where the copied records of a stopped partition end, according to its leader.
-    pub(super) async fn stop_offset(&self, (topic, index): Partition) -> i64 {
+    pub(crate) async fn stop_offset(&self, (topic, index): Partition) -> i64 {
         until(async || {
             let topics = self.describe().await.topics;
             let stopped = topics.iter().filter(|it| it.name == topic && it.state == MirrorState::Stopped.code());
@@ -231,7 +231,7 @@ impl Site<'_> {
     }
 
     /// Waits until the only partition of the mirror has failed.
-    pub(super) async fn wait_for_failure(&self, cause: MirrorFailureCause) -> DescribedPartition {
+    pub(crate) async fn wait_for_failure(&self, cause: MirrorFailureCause) -> DescribedPartition {
         let has_failed = |topic: &DescribedTopic| topic.partitions.iter().any(|it| it.failure_cause == cause.code());
         self.wait_for_topics(has_failed).await.remove(0).partitions.remove(0)
     }

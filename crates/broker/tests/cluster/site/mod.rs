@@ -1,5 +1,8 @@
 //! Two clusters on one network, and the way of a request to the right node of one of them.
 
+pub(crate) mod operator;
+pub(crate) mod records;
+
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::io;
@@ -22,7 +25,7 @@ use crate::finding::{Role, error};
 use crate::transactional::START_MS;
 use crate::world::{Cluster, address_of, connect, controller_address};
 
-pub(super) const STEP: Duration = Duration::from_millis(25);
+pub(crate) const STEP: Duration = Duration::from_millis(25);
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -38,27 +41,27 @@ const PROPERTIES: &str = "\
     log.cleaner.backoff.ms=1500\nlog.index.size.max.bytes=1024\ncontroller.quorum.fetch.timeout.ms=6000\n";
 
 /// A topic and an index.
-pub(super) type Partition = (&'static str, i32);
+pub(crate) type Partition = (&'static str, i32);
 /// A node that cannot be found or does not answer counts as `REQUEST_TIMED_OUT`.
-pub(super) type Answer<T> = Result<T, ErrorCode>;
+pub(crate) type Answer<T> = Result<T, ErrorCode>;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     /// Each is a broker, and has a replica of every partition.
-    pub(super) nodes: u8,
+    pub(crate) nodes: u8,
     /// So many of the first nodes are controllers, too.
-    pub(super) controllers: u8,
-    pub(super) properties: &'static str,
+    pub(crate) controllers: u8,
+    pub(crate) properties: &'static str,
 }
 
-pub(super) const ONE: Layout = Layout { nodes: 1, controllers: 1, properties: "" };
-pub(super) const THREE: Layout = Layout { nodes: 3, ..ONE };
+pub(crate) const ONE: Layout = Layout { nodes: 1, controllers: 1, properties: "" };
+pub(crate) const THREE: Layout = Layout { nodes: 3, ..ONE };
 
 /// One of the clusters. Both number their nodes from 1 on, so a *machine* has another number than its node.
-pub(super) struct Site<'a> {
+pub(crate) struct Site<'a> {
     world: &'a RefCell<Cluster>,
-    pub(super) index: u8,
-    pub(super) layout: Layout,
+    pub(crate) index: u8,
+    pub(crate) layout: Layout,
     randomness: SeededRandomness,
     idle: RefCell<BTreeMap<u8, Vec<Client>>>,
     /// The node that has last answered in each role.
@@ -66,7 +69,7 @@ pub(super) struct Site<'a> {
 }
 
 /// Runs two clusters until `story` ends. That is polled once in each step, and may act on the machines meanwhile.
-pub(super) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T) -> T {
+pub(crate) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T) -> T {
     let world = RefCell::new(Cluster::with_controllers(seed, 0, 0, ""));
     let [east, west] = start(&world, seed, layouts);
     let (clients, mut story) = (world.borrow().runtime_of_clients(), story(&east, &west).boxed_local());
@@ -96,7 +99,7 @@ fn start(world: &RefCell<Cluster>, seed: u64, layouts: [Layout; 2]) -> [Site<'_>
 
 /// Repeats an attempt, with growing pauses, until it succeeds. Panics with its last error if that takes too long.
 #[track_caller]
-pub(super) fn until<'a, T, E: std::fmt::Debug>(
+pub(crate) fn until<'a, T, E: std::fmt::Debug>(
     mut attempt: impl AsyncFnMut() -> Result<T, E> + 'a,
 ) -> LocalBoxFuture<'a, T> {
     let (caller, started) = (Location::caller(), Instant::now());
@@ -113,7 +116,7 @@ pub(super) fn until<'a, T, E: std::fmt::Debug>(
 
 /// Waits until a value that is read again and again meets a condition.
 #[track_caller]
-pub(super) fn wait_for<'a, T: std::fmt::Debug + 'a>(
+pub(crate) fn wait_for<'a, T: std::fmt::Debug + 'a>(
     read: impl AsyncFn() -> T + 'a,
     holds: impl Fn(&T) -> bool + 'a,
 ) -> LocalBoxFuture<'a, T> {
@@ -123,7 +126,7 @@ pub(super) fn wait_for<'a, T: std::fmt::Debug + 'a>(
     })
 }
 
-pub(super) fn succeeded(code: i16) -> Answer<()> {
+pub(crate) fn succeeded(code: i16) -> Answer<()> {
     if code == 0 { Ok(()) } else { Err(error(code)) }
 }
 
@@ -154,50 +157,50 @@ impl<'a> Site<'a> {
     }
 
     /// The machines of both clusters.
-    pub(super) fn world(&self) -> RefMut<'a, Cluster> {
+    pub(crate) fn world(&self) -> RefMut<'a, Cluster> {
         self.world.borrow_mut()
     }
 
-    pub(super) fn cluster_id(&self) -> String {
+    pub(crate) fn cluster_id(&self) -> String {
         format!("simulated-cluster-000{}", self.index)
     }
 
-    pub(super) fn nodes(&self) -> RangeInclusive<u8> {
+    pub(crate) fn nodes(&self) -> RangeInclusive<u8> {
         1..=self.layout.nodes
     }
 
-    pub(super) fn any_node(&self) -> u8 {
+    pub(crate) fn any_node(&self) -> u8 {
         1 + u8::try_from(self.randomness.below(self.layout.nodes.into())).unwrap()
     }
 
-    pub(super) fn machine(&self, node: u8) -> u8 {
+    pub(crate) fn machine(&self, node: u8) -> u8 {
         10 * self.index + node
     }
 
-    pub(super) fn machines(&self) -> Vec<u8> {
+    pub(crate) fn machines(&self) -> Vec<u8> {
         self.nodes().map(|node| self.machine(node)).collect()
     }
 
-    pub(super) fn address(&self, node: u8) -> String {
+    pub(crate) fn address(&self, node: u8) -> String {
         format!("{}:9092", address_of(self.machine(node)))
     }
 
-    pub(super) fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         START_MS + i64::try_from(self.world().time().as_millis()).unwrap()
     }
 
-    pub(super) fn kill(&self, node: u8) {
+    pub(crate) fn kill(&self, node: u8) {
         self.idle.borrow_mut().remove(&node);
         self.world().kill(self.machine(node));
     }
 
-    pub(super) async fn start(&self, node: u8) {
+    pub(crate) async fn start(&self, node: u8) {
         self.world().begin(self.machine(node));
         wait_for(async || self.world().is_running(self.machine(node)), |is_running| *is_running).await;
     }
 
     /// Cuts or restores the links between one of its nodes and all those of the other cluster.
-    pub(super) fn set_reachable(&self, node: u8, other: &Site<'_>, is_reachable: bool) {
+    pub(crate) fn set_reachable(&self, node: u8, other: &Site<'_>, is_reachable: bool) {
         let change = if is_reachable { Cluster::restore } else { Cluster::cut };
         for machine in other.machines() {
             change(&self.world(), self.machine(node), machine);
@@ -211,7 +214,7 @@ impl<'a> Site<'a> {
         if let Some(client) = idle { Ok(client) } else { connect(&network, self.machine(node)).await }
     }
 
-    pub(super) async fn ask_node<T>(
+    pub(crate) async fn ask_node<T>(
         &self,
         node: u8,
         limit: Duration,
@@ -229,21 +232,21 @@ impl<'a> Site<'a> {
         })
     }
 
-    pub(super) async fn ask_any<T>(&self, request: impl AsyncFnOnce(&mut Client) -> io::Result<T>) -> Answer<T> {
+    pub(crate) async fn ask_any<T>(&self, request: impl AsyncFnOnce(&mut Client) -> io::Result<T>) -> Answer<T> {
         self.ask_node(self.any_node(), REQUEST_TIMEOUT, request).await
     }
 
     /// Waits for longer than any fault lasts, because a request that is given up may overtake the next one.
-    pub(super) async fn call<Q: Request>(&self, node: u8, version: i16, request: &Q) -> Answer<Q::Response> {
+    pub(crate) async fn call<Q: Request>(&self, node: u8, version: i16, request: &Q) -> Answer<Q::Response> {
         self.ask_node(node, PATIENCE / 3, async |client| client.call(Q::KEY, version, request).await).await
     }
 
     /// Sends a request to random nodes until one answers.
-    pub(super) async fn call_any<Q: Request>(&self, version: i16, request: &Q) -> Q::Response {
+    pub(crate) async fn call_any<Q: Request>(&self, version: i16, request: &Q) -> Q::Response {
         until(async || self.call(self.any_node(), version, request).await).await
     }
 
-    pub(super) async fn placement(&self, (topic, index): (&str, i32)) -> Answer<MetadataResponsePartition> {
+    pub(crate) async fn placement(&self, (topic, index): (&str, i32)) -> Answer<MetadataResponsePartition> {
         let topics = self.ask_any(async |client| client.metadata().await).await?.topics.into_iter();
         let mut partitions = topics.filter(|it| it.name.as_deref() == Some(topic)).flat_map(|it| it.partitions);
         partitions.find(|it| it.partition_index == index).ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -264,7 +267,7 @@ impl<'a> Site<'a> {
     }
 
     /// Asks the node with a role once.
-    pub(super) async fn ask<T>(
+    pub(crate) async fn ask<T>(
         &self,
         role: Role<'_>,
         request: impl AsyncFnOnce(&mut Client) -> io::Result<Result<T, i16>>,
