@@ -135,21 +135,21 @@ test: setup-clients quick ## Run the tests, with librdkafka and the newest Java 
 test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, LONG, FAMILIES)
 	DOHLE_BIN="$(CARGO_TARGET_DIR)/debug/dohle" $(SELECTION) scripts/test $(FILTER)
 
+SIMULATE = PLAN="$(abspath $(PLAN))" SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --config profile.dev.opt-level=1 \
+	--workspace --test cluster -- --ignored --nocapture --exact
+
 simulate: setup ## Simulate clusters under random faults (SEEDS=500 runs so many; SEED=17 runs one; PLAN=file a scenario; SECURED=1 secures all clusters, not only those of odd seeds; DOHLE_LOG=info prints logs)
-	PLAN="$(abspath $(PLAN))" SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --config profile.dev.opt-level=1 \
-		--workspace --test cluster -- --ignored --exact chaos::simulate --nocapture
+	$(SIMULATE) chaos::simulate
 
 simulate-quorum: setup ## Simulate controllers under random faults, 80 ms a seed (SEEDS, SEED)
 	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --lib -- \
 		--ignored --exact tests::chaos::simulate_quorum --nocapture
 
-simulate-tiering: setup ## Simulate tiered storage with a faulty bucket, unclean elections and restores (SEEDS, FROM, SEED)
-	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --test cluster -- \
-		--ignored --exact tiering::simulate --nocapture
+simulate-tiering: setup ## The same as simulate, with cheaper scenarios that all have a bucket
+	$(SIMULATE) chaos::simulate_tiering
 
-simulate-mirroring: setup ## Simulate a mirror between two faulty clusters, with stops and reversals (SEEDS, FROM, SEED)
-	SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --workspace --test cluster -- \
-		--ignored --exact mirroring::simulate --nocapture
+simulate-mirroring: setup ## The same as simulate, with cheaper scenarios that all have a mirror
+	$(SIMULATE) chaos::simulate_mirroring
 
 .PHONY: equal-meaning
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)

@@ -62,6 +62,14 @@ pub struct Counts {
     pub deletes: u64,
 }
 
+impl Counts {
+    /// The number of writes and deletions.
+    #[must_use]
+    pub fn changes(self) -> u64 {
+        self.writes + self.deletes
+    }
+}
+
 /// A bucket that the runtimes of a simulation share. Its time passes with every runtime in which it was created or
 /// used, so a late write needs neither its caller nor that caller's runtime.
 pub struct SimulatedBucket {

@@ -40,6 +40,8 @@ const SEGMENTS: [(i64, &[i64]); 4] = [
 pub(crate) const FIRST_SEQUENCE: i32 = i32::MAX - 30;
 const PRODUCER_EPOCH: i16 = i16::MAX - 20;
 const PARTITION_EPOCHS: i32 = i32::MAX - 1000;
+/// A mirror, a rebuild and a restore let the epochs jump, and refuse to if that leaves too little room.
+const EPOCHS_BEFORE_JUMPS: i32 = 500_000_000;
 
 const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 /// The simulated time in which the producers and the housekeeping of a month do their work.
@@ -74,11 +76,13 @@ pub(crate) fn age(cluster: &mut Cluster, scenario: &Scenario, ledgers: &[Arc<Led
         cluster.kill(node);
         cluster.reconfigure(node, &format!("\n{}", scenario.property_lines()));
     }
+    let has_jumps = scenario.mirror.is_some() || !scenario.acts.is_empty();
+    let epochs = if has_jumps { EPOCHS_BEFORE_JUMPS } else { PARTITION_EPOCHS };
     for &node in &nodes {
         let disk = Arc::clone(cluster.disk(node));
         age_logs(&disk, ledgers);
         if node <= scenario.controllers {
-            cluster.run(async move { age_metadata(&disk) });
+            cluster.run(async move { age_metadata(&disk, epochs) });
         }
     }
     let set_clocks =
@@ -163,8 +167,8 @@ fn aged_transactional_ids(mut stored: Bytes) -> Vec<Bytes> {
     .collect()
 }
 
-/// Lets all partitions begin with [`PARTITION_EPOCHS`].
-fn age_metadata(disk: &Arc<SimulatedDisk>) {
+/// Lets all partitions begin with these leader and partition epochs.
+fn age_metadata(disk: &Arc<SimulatedDisk>, epochs: i32) {
     /// The version of the frame, and the type and version of a PartitionRecord.
     const FRAME_START: [u8; 3] = [1, 3, 2];
     let offload = world(0, Arc::clone(disk)).offload;
@@ -176,7 +180,7 @@ fn age_metadata(disk: &Arc<SimulatedDisk>) {
         for at in (0..entry.len()).filter(|at| entry[*at..].starts_with(&FRAME_START)) {
             let decoded = MetadataRecord::decode_frame(&mut Reader::new(&entry.slice(at..)));
             let Ok(MetadataRecord::Partition(mut record)) = decoded else { continue };
-            (record.leader_epoch, record.partition_epoch) = (PARTITION_EPOCHS, PARTITION_EPOCHS);
+            (record.leader_epoch, record.partition_epoch) = (epochs, epochs);
             let mut writer = Writer::new();
             MetadataRecord::Partition(record).encode_frame(&mut writer);
             let frame = writer.into_bytes();

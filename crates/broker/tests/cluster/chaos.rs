@@ -1,7 +1,8 @@
 //! Runs scenarios: random ones from seeds, and those that were kept in `plans/` because they once showed a fault.
 //!
 //! `make simulate SEEDS=500` runs many seeds, `make simulate SEED=17` one, and `make simulate PLAN=file` a scenario in
-//! a file. A seed that fails leaves its scenario in a file.
+//! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering` and `make simulate-mirroring`
+//! take the same options, and generate cheaper scenarios for their subjects.
 #![expect(clippy::print_stdout, reason = "prints the results of all seeds")]
 #![expect(clippy::disallowed_methods, reason = "the threads and the files are outside the simulations")]
 
@@ -13,7 +14,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 use std::time::Duration;
 
-use crate::generator::{gentle_scenario, scenario};
+use crate::cases::{Cases, Totals};
+use crate::generator::{gentle_scenario, mirroring_scenario, scenario, tiering_scenario};
 use crate::runs::{Report, run};
 use crate::scenario::Scenario;
 use crate::shrinking::shrink;
@@ -54,12 +56,12 @@ fn remember_panics() {
 const THREAD: &str = "scenarios";
 
 /// The CPU time that this thread has used.
-pub(crate) fn cpu_time() -> Duration {
+fn cpu_time() -> Duration {
     let used = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(used.split(' ').next().and_then(|used| used.parse().ok()).unwrap_or_default())
 }
 
-pub(crate) fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
+fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
     let value = std::env::var(name).ok().filter(|value| !value.is_empty())?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
@@ -72,7 +74,9 @@ fn attempt(scenario: &Scenario) -> Result<Report, String> {
 
 /// The part of a reason that two runs with the same fault have in common: where it was found.
 fn place(reason: &str) -> &str {
-    reason.lines().next().unwrap_or_default()
+    // All waits of a story end in one function, which names its caller.
+    let caller = reason.lines().nth(1).and_then(|line| line.strip_prefix("timed out at ")?.split(' ').next());
+    caller.or(reason.lines().next()).unwrap_or_default()
 }
 
 /// Writes a failed scenario to a file, and prints it.
@@ -83,28 +87,29 @@ fn save(name: &str, reason: &str, scenario: &Scenario) {
     println!("{name} FAILED: {reason}\n{scenario}To replay it: make simulate PLAN={} ({saved:?})", file.display());
 }
 
-/// Runs a scenario. Prints its result, and returns whether it has failed.
-fn fails(name: &str, scenario: &Scenario) -> bool {
+/// Runs a scenario. Prints its result, and returns its cases unless it has failed.
+fn run_and_print(name: &str, scenario: &Scenario) -> Option<Cases> {
     let started = cpu_time();
     let report = attempt(scenario);
     let cpu = (cpu_time() - started).as_secs_f64();
     match report {
-        Ok(Report { acknowledged, healing, .. }) => {
+        Ok(Report { acknowledged, healing, cases, .. }) => {
             println!("{name}: {acknowledged} values, healed after {:.1} s, {cpu:.2} s of CPU", healing.as_secs_f64());
-            false
+            Some(cases)
         }
         Err(reason) => {
             save(name, &reason, scenario);
-            true
+            None
         }
     }
 }
 
 /// Runs scenarios, `JOBS` at a time (by default as many as there are processors). Panics at the end if any failed.
-fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) {
+fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) -> Totals {
     remember_panics();
     let jobs = number("JOBS").unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let (next, failed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let totals = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..jobs.min(count) {
             let work = || {
@@ -114,23 +119,26 @@ fn run_all(count: usize, scenario: impl Fn(usize) -> (String, Scenario) + Sync) 
                         return;
                     }
                     let (name, scenario) = scenario(index);
-                    if fails(&name, &scenario) {
-                        failed.lock().unwrap().push(name);
+                    match run_and_print(&name, &scenario) {
+                        Some(cases) => totals.lock().unwrap().add(&cases),
+                        None => failed.lock().unwrap().push(name),
                     }
                 }
             };
             std::thread::Builder::new().name(THREAD.to_owned()).spawn_scoped(scope, work).unwrap();
         }
     });
-    let failed = failed.into_inner().unwrap();
+    let (failed, totals) = (failed.into_inner().unwrap(), totals.into_inner().unwrap());
+    print!("{totals}");
     assert!(failed.is_empty(), "{} of {count} failed: {}", failed.len(), failed.join(", "));
+    totals
 }
 
-fn run_seeds(from: u64, count: u64, scenario: impl Fn(u64) -> Scenario + Sync) {
+fn run_seeds(from: u64, count: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> Totals {
     run_all(usize::try_from(count).unwrap(), |index| {
         let seed = from + index as u64;
         (format!("seed {seed}"), scenario(seed))
-    });
+    })
 }
 
 fn read(file: &Path) -> Scenario {
@@ -173,6 +181,18 @@ fn cluster_survives_random_faults_with_further_seeds() {
     run_seeds(QUICK_SEEDS, FURTHER_SEEDS, gentle_scenario);
 }
 
+#[test]
+fn tiered_topic_survives_random_faults() {
+    let cases = ["remote reads", "remote reads from followers", "aborted remote records hidden", "searches by time"];
+    run_seeds(0, 6, tiering_scenario).assert_reached(&cases);
+}
+
+#[test]
+fn mirror_survives_random_faults() {
+    let cases = ["planned stops", "forced stops", "reversals", "batches refused by a mirror", "gone: by compaction"];
+    run_seeds(0, 4, mirroring_scenario).assert_reached(&cases);
+}
+
 /// The comment of each scenario says what it is for. Most have shown a fault.
 #[test]
 fn cluster_survives_kept_scenarios() {
@@ -189,13 +209,13 @@ fn same_scenario_gives_the_same_run() {
     let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
     assert_eq!(differs, None);
     assert_eq!(first.len(), second.len());
+    let scenario = mirroring_scenario(1);
+    assert_eq!(run(&scenario).cases, run(&scenario).cases);
 }
 
 /// Runs the scenario in the file `PLAN`, or shrinks it if `SHRINK` is set. Otherwise runs the seed `SEED`, or `SEEDS`
 /// seeds from `FROM` on.
-#[test]
-#[ignore = "run it with `make simulate`"]
-fn simulate() {
+fn run_as_told(scenario: fn(u64) -> Scenario) {
     if let Some(file) = std::env::var_os("PLAN").filter(|file| !file.is_empty()) {
         if number::<u8>("SHRINK").is_some() { shrink_file(Path::new(&file)) } else { run_files(&[file.into()]) }
     } else if let Some(seed) = number("SEED") {
@@ -204,4 +224,22 @@ fn simulate() {
     } else {
         run_seeds(number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(100), scenario);
     }
+}
+
+#[test]
+#[ignore = "run it with `make simulate`"]
+fn simulate() {
+    run_as_told(scenario);
+}
+
+#[test]
+#[ignore = "run it with `make simulate-tiering`"]
+fn simulate_tiering() {
+    run_as_told(tiering_scenario);
+}
+
+#[test]
+#[ignore = "run it with `make simulate-mirroring`"]
+fn simulate_mirroring() {
+    run_as_told(mirroring_scenario);
 }

@@ -19,12 +19,12 @@ use dohle_protocol::messages::{
 };
 use dohle_protocol::record_batch::{self, BatchHeader};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
-use dohle_seams::{Disk, OpenMode, RandomnessExt};
+use dohle_seams::{Disk, RandomnessExt};
 use tokio::time::{sleep, timeout};
 
 use crate::controllers::members;
 use crate::logs;
-use crate::recovery::{inspect, join, paths, rebuild, with_power_failure};
+use crate::recovery::{inspect, paths, rebuild, rebuild_quorum, write_back};
 use crate::slow_disks::Pace;
 use crate::world::{Cluster, connect};
 
@@ -146,14 +146,6 @@ fn cut_power(cluster: &mut Cluster, nodes: &[u8]) {
     }
 }
 
-/// What the operating system does within half a minute.
-fn write_back(disk: &SimulatedDisk) {
-    for path in paths(disk) {
-        disk.open(&path, OpenMode::ReadWrite).unwrap().sync().unwrap();
-        disk.sync_directory(path.parent().unwrap()).unwrap();
-    }
-}
-
 fn shuffled(nodes: &[u8], randomness: &SeededRandomness) -> Vec<u8> {
     let mut nodes = nodes.to_vec();
     nodes.sort_by_cached_key(|_| randomness.below(1000));
@@ -248,18 +240,7 @@ fn disaster(seed: u64) {
     nodes.iter().for_each(|id| cluster.kill(*id));
     nodes.iter().for_each(|id| cluster.may_fail(*id, false));
 
-    let kept = nodes.iter().filter(|id| !lost.contains(id));
-    let source = *kept.max_by_key(|id| inspect(cluster.disk(**id)).unwrap().position()).unwrap();
-    let target = if CONTROLLERS.contains(&source) { source } else { survivor };
-    let (disk, id) = (cluster.disk(target), randomness.uuid());
-    while !with_power_failure(disk, randomness.below(120), || {
-        rebuild(disk, &cluster.config(target), cluster.disk(source), id)
-    }) {}
-    // A new disk of a broker may have followed a cluster that was founded again.
-    for id in nodes.iter().filter(|id| **id != target && (CONTROLLERS.contains(id) || lost.contains(id))) {
-        let disk = cluster.disk(*id);
-        while !with_power_failure(disk, randomness.below(80), || join(disk, &cluster.config(*id))) {}
-    }
+    let target = rebuild_quorum(cluster, nodes, &CONTROLLERS, &lost, randomness);
     begin_in_any_order(cluster, nodes, randomness);
     cluster.wait_until("all nodes run", |cluster| nodes.iter().all(|id| cluster.is_running(*id)));
     let stray = set_aside(cluster);

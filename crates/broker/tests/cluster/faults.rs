@@ -8,10 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use tokio::join;
+use tokio::time::{Instant, sleep_until};
+
+use crate::interventions::Intervention;
 use crate::moves::Operator;
 use crate::name_server::NameFault;
-use crate::scenario::Scenario;
+use crate::scenario::Planned;
+use crate::site::wait_for;
 use crate::slow_disks::{FolderCopy, Pace};
+use crate::stage::Stage;
 use crate::world::{CLIENTS, Cluster};
 
 /// The folder of the metadata log.
@@ -31,31 +38,49 @@ pub(crate) enum Fault {
     /// The process is not scheduled.
     Pause(u8),
     /// The process runs in short time slices, with pauses of up to so many milliseconds.
-    Starve { node: u8, pause_ms: u64 },
+    Starve {
+        node: u8,
+        pause_ms: u64,
+    },
     /// Nothing from the first address arrives at the second.
     Cut(u8, u8),
     /// Nothing arrives in either direction.
     Split(u8, u8),
     /// A broker reaches the controllers only for a moment in each interval, in milliseconds, or never if that is 0.
-    Late { node: u8, interval_ms: u64 },
+    Late {
+        node: u8,
+        interval_ms: u64,
+    },
     /// Each sync, and each other operation of blocking work, takes so many milliseconds.
-    SlowDisk { node: u8, sync_ms: u64, operation_ms: u64 },
+    SlowDisk {
+        node: u8,
+        sync_ms: u64,
+        operation_ms: u64,
+    },
     /// No operation of blocking work finishes.
     StuckDisk(u8),
     /// Nor does a write into the page cache.
     StalledDisk(u8),
     /// The disk has only so many bytes left.
-    FullDisk { node: u8, left: usize },
+    FullDisk {
+        node: u8,
+        left: usize,
+    },
     /// At the end, a controller's disk is replaced by a copy from the beginning.
     Restore(u8),
     /// A partition is moved to other replicas, and back at the end.
-    Move { topic: String, partition: i32, replicas: Vec<i32> },
+    Move {
+        topic: String,
+        partition: i32,
+        replicas: Vec<i32>,
+    },
     /// The preferred leaders are elected.
     Elect,
     /// `dohle.version` is raised.
     RaiseDohleVersion,
     /// Names are wrong, or cannot be looked up. Only in a scenario with such a fault do the nodes have names.
     Names(NameFault),
+    Intervention(Intervention),
 }
 
 /// Something that only one fault can affect at a time.
@@ -66,19 +91,30 @@ enum Target<'a> {
     Pace(u8),
     Capacity(u8),
     Partition(&'a str, i32),
+    Bucket,
+    Mirror,
 }
 
 impl Fault {
     /// Whether two faults cannot happen at the same time.
     pub(crate) fn excludes(&self, other: &Self) -> bool {
-        // A controller without its latest entries needs the others to repair it.
-        let is_restored = |one: &Self, other: &Self| {
-            matches!(one, Self::Restore(_)) && !matches!(other, Self::Move { .. } | Self::Elect)
-        };
         let targets = other.targets();
-        is_restored(self, other)
-            || is_restored(other, self)
+        (self.needs_calm() && other.disturbs_nodes())
+            || (other.needs_calm() && self.disturbs_nodes())
             || self.targets().iter().any(|target| targets.contains(target))
+    }
+
+    /// A node without its latest entries needs the others to repair it, and the end of tiering must reach all brokers.
+    fn needs_calm(&self) -> bool {
+        matches!(self, Self::Restore(_) | Self::Intervention(Intervention::Crash(..) | Intervention::EndTiering))
+    }
+
+    fn disturbs_nodes(&self) -> bool {
+        match self {
+            Self::Move { .. } | Self::Elect => false,
+            Self::Intervention(_) => self.needs_calm(),
+            _ => true,
+        }
     }
 
     fn targets(&self) -> Vec<Target<'_>> {
@@ -94,18 +130,21 @@ impl Fault {
             Self::Cut(from, to) => vec![Target::Link(from, to)],
             Self::Split(one, other) => vec![Target::Link(one, other), Target::Link(other, one)],
             Self::Late { node, .. } => {
-                (1..=3).flat_map(|other| [Target::Link(node, other), Target::Link(other, node)]).collect()
+                let controllers = (1..=3).chain(11..=13);
+                controllers.flat_map(|other| [Target::Link(node, other), Target::Link(other, node)]).collect()
             }
             Self::SlowDisk { node, .. } | Self::StuckDisk(node) | Self::StalledDisk(node) => vec![Target::Pace(node)],
             Self::FullDisk { node, .. } => vec![Target::Capacity(node)],
             Self::Move { ref topic, partition, .. } => vec![Target::Partition(topic, partition)],
-            Self::Elect | Self::RaiseDohleVersion | Self::Names(_) => Vec::new(),
+            Self::Intervention(ref intervention) if intervention.strikes_bucket() => vec![Target::Bucket],
+            Self::Intervention(Intervention::PauseMirror) => vec![Target::Mirror],
+            Self::Elect | Self::RaiseDohleVersion | Self::Names(_) | Self::Intervention(_) => Vec::new(),
         }
     }
 }
 
 /// A fault that is being carried out.
-pub(crate) struct Ongoing<'a> {
+struct Ongoing<'a> {
     fault: &'a Fault,
     operator: &'a Operator,
     /// Tells the operator that the time of a move is over.
@@ -114,11 +153,11 @@ pub(crate) struct Ongoing<'a> {
 }
 
 impl<'a> Ongoing<'a> {
-    pub(crate) fn new(fault: &'a Fault, operator: &'a Operator) -> Self {
+    fn new(fault: &'a Fault, operator: &'a Operator) -> Self {
         Self { fault, operator, is_over: Arc::default(), copy: None }
     }
 
-    pub(crate) fn begin(&mut self, cluster: &mut Cluster) {
+    fn begin(&mut self, cluster: &mut Cluster) {
         match *self.fault {
             Fault::Stop(node) if cluster.is_running(node) => cluster.begin_stop(node),
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
@@ -160,10 +199,11 @@ impl<'a> Ongoing<'a> {
                 cluster.spawn(self.operator.clone().raise_dohle_version(Arc::clone(&self.is_over)))
             }
             Fault::Elect => cluster.spawn(self.operator.clone().elect(Arc::clone(&self.is_over))),
+            Fault::Intervention(_) => {}
         }
     }
 
-    pub(crate) fn end(&mut self, cluster: &mut Cluster) {
+    fn end(&mut self, cluster: &mut Cluster) {
         match *self.fault {
             Fault::Kill(node) | Fault::Stop(node) => {
                 if cluster.is_alive(node) {
@@ -191,6 +231,7 @@ impl<'a> Ongoing<'a> {
             }
             Fault::Names(fault) => cluster.names.remove(fault),
             Fault::Move { .. } | Fault::Elect | Fault::RaiseDohleVersion => self.is_over.store(true, Ordering::Relaxed),
+            Fault::Intervention(_) => {}
         }
     }
 }
@@ -227,6 +268,7 @@ impl fmt::Display for Fault {
             Self::RaiseDohleVersion => write!(f, "raise-dohle-version"),
             Self::Elect => write!(f, "elect"),
             Self::Names(fault) => write!(f, "names {fault}"),
+            Self::Intervention(ref intervention) => write!(f, "{intervention}"),
         }
     }
 }
@@ -264,7 +306,7 @@ impl FromStr for Fault {
             "raise-dohle-version" => Self::RaiseDohleVersion,
             "elect" => Self::Elect,
             "names" => Self::Names(words[1..].join(" ").parse()?),
-            _ => return Err(()),
+            _ => Self::Intervention(text.parse()?),
         })
     }
 }
@@ -279,19 +321,30 @@ enum Change {
     Close,
 }
 
-/// Runs the cluster until all faults of a scenario have ended, and moved partitions are about to return.
-pub(crate) fn carry_out(scenario: &Scenario, cluster: &mut Cluster) {
-    let start = cluster.time();
+/// Ends when all faults have ended, and moved partitions are about to return.
+pub(crate) async fn carry_out(faults: &[Planned], stage: &Stage<'_>) {
+    let start = Instant::now();
+    let interventions = faults.iter().filter_map(|planned| match &planned.fault {
+        Fault::Intervention(intervention) => Some(async move {
+            sleep_until(start + planned.begins).await;
+            intervention.carry_out(stage, planned.ends - planned.begins).await;
+        }),
+        _ => None,
+    });
+    join!(change_machines(faults, stage), join_all(interventions));
+}
+
+async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
+    let start = Instant::now();
     let operator = Operator {
-        network: Arc::clone(&cluster.network),
-        nodes: scenario.nodes,
+        network: Arc::clone(&stage.main().world().network),
+        nodes: stage.scenario.nodes,
         moving: Arc::new(AtomicUsize::new(0)),
         faults_are_over: Arc::default(),
     };
-    let ongoing = scenario.faults.iter().map(|planned| Ongoing::new(&planned.fault, &operator));
-    let mut ongoing: Vec<Ongoing<'_>> = ongoing.collect();
+    let mut ongoing: Vec<_> = faults.iter().map(|planned| Ongoing::new(&planned.fault, &operator)).collect();
     let mut changes = Vec::new();
-    for (index, planned) in scenario.faults.iter().enumerate() {
+    for (index, planned) in faults.iter().enumerate() {
         changes.extend([(planned.begins, Change::Begin, index), (planned.ends, Change::End, index)]);
         if let Fault::Late { interval_ms: interval @ 1.., .. } = planned.fault {
             let mut at = planned.begins + Duration::from_millis(interval);
@@ -303,7 +356,8 @@ pub(crate) fn carry_out(scenario: &Scenario, cluster: &mut Cluster) {
     }
     changes.sort();
     for (at, change, index) in changes {
-        cluster.run_for((start + at).saturating_sub(cluster.time()));
+        sleep_until(start + at).await;
+        let cluster = &mut *stage.main().world();
         let ongoing = &mut ongoing[index];
         tracing::info!(fault = %ongoing.fault, ?change, "fault");
         match (change, ongoing.fault) {
@@ -314,5 +368,5 @@ pub(crate) fn carry_out(scenario: &Scenario, cluster: &mut Cluster) {
         }
     }
     operator.faults_are_over.store(true, Ordering::Relaxed);
-    cluster.wait_until("moved partitions return", |_| operator.moving.load(Ordering::Relaxed) == 0);
+    wait_for(async || operator.moving.load(Ordering::Relaxed), |moving| *moving == 0).await;
 }

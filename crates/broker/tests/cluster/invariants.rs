@@ -7,6 +7,7 @@ use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::Disk;
 use dohle_seams::simulated::SimulatedDisk;
 
+use crate::site::is_in_main;
 use crate::world::Cluster;
 
 const DATA: &str = "/data";
@@ -34,11 +35,13 @@ fn batches(disk: &SimulatedDisk, partition: &str) -> Batches {
 /// Compares a partition on all disks, batch by batch, from the highest start to the lowest end.
 pub(crate) fn check_replicas_are_equal(cluster: &Cluster, partition: &str) {
     let folder = Path::new(DATA).join(partition);
-    let hosting = cluster.disks().filter(|(_, disk)| disk.facts(&folder).unwrap().is_some());
-    let replicas: Vec<(u8, Batches)> = hosting.map(|(node, disk)| (node, batches(disk, partition))).collect();
+    let hosting = cluster.disks().filter(|(node, disk)| is_in_main(*node) && disk.facts(&folder).unwrap().is_some());
+    let mut replicas: Vec<(u8, Batches)> = hosting.map(|(node, disk)| (node, batches(disk, partition))).collect();
     assert!(replicas.len() >= 2, "{partition} is on the disks of {} nodes only", replicas.len());
+    // The bucket may have all records of a replica. The model checks that.
+    replicas.retain(|(_, batches)| !batches.is_empty());
+    let Some((first, expected)) = replicas.first() else { return };
     let start = replicas.iter().filter_map(|(_, batches)| batches.keys().next().copied()).max().unwrap_or(0);
-    let (first, expected) = &replicas[0];
     for (node, batches) in &replicas[1..] {
         assert_eq!(
             batches.keys().next_back(),

@@ -1,5 +1,5 @@
 //! Producers that write and delete keys in transactions to a compacted topic. The committed view of each replica must
-//! equal a model.
+//! have the latest committed value of each key.
 //!
 //! Each producer is the only one with its transactional id, so it must never be told that another one has replaced it.
 
@@ -16,6 +16,9 @@ use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::finding::{Finder, REQUEST_TIMEOUT, RETRY, Role};
+use crate::history::History;
+use crate::model::Origin;
+use crate::site::records::Content;
 use crate::transactional::{Producer, Versions};
 use crate::world::connect;
 
@@ -64,8 +67,9 @@ pub(crate) struct Ledger {
     partition: i32,
     network: Arc<SimulatedNetwork>,
     finder: Finder,
+    history: Arc<History>,
     /// The latest committed value of each key.
-    model: Mutex<BTreeMap<String, String>>,
+    latest: Mutex<BTreeMap<String, String>>,
     /// Whether the producer has its id. A request for one that is delivered late would replace the producer.
     has_begun: AtomicBool,
     is_about_to_abort: AtomicBool,
@@ -74,13 +78,20 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>, partition: i32) -> Arc<Self> {
+    pub(crate) fn new(
+        seed: u64,
+        nodes: u8,
+        network: &Arc<SimulatedNetwork>,
+        history: &Arc<History>,
+        partition: i32,
+    ) -> Arc<Self> {
         let finder = Finder::new(seed ^ (0x1ed9 + u64::from(partition.unsigned_abs())), nodes, network);
         Arc::new(Self {
             partition,
             network: Arc::clone(network),
             finder,
-            model: Mutex::default(),
+            history: Arc::clone(history),
+            latest: Mutex::default(),
             has_begun: AtomicBool::new(false),
             is_about_to_abort: AtomicBool::new(false),
             is_over: AtomicBool::new(false),
@@ -92,10 +103,12 @@ impl Ledger {
         format!("{LEDGER}-{}", self.partition)
     }
 
-    /// Adds a record of the old log to the model, and returns its key and value.
+    /// Notes a record of the old log, and returns its key and value.
     pub(crate) fn old_record(&self, offset: i64) -> (String, String) {
         let (key, value) = (format!("old-{offset}"), format!("committed old-{offset}"));
-        self.model.lock().insert(key.clone(), value.clone());
+        self.latest.lock().insert(key.clone(), value.clone());
+        let batch = [Content::Data(key.clone(), Some(value.clone()))];
+        self.history.model((LEDGER, self.partition), |model| model.note_acknowledged(offset, batch, Origin::default()));
         (key, value)
     }
 
@@ -154,11 +167,11 @@ impl Ledger {
     /// A random record. `unique` tells it from all others.
     fn record(&self, kind: &str, unique: &str) -> (String, Option<String>) {
         let randomness = &self.finder.randomness;
-        let model = self.model.lock();
+        let latest = self.latest.lock();
         let key = match randomness.below(4) {
-            0 if !model.is_empty() => {
-                let at = usize::try_from(randomness.below(model.len() as u64)).unwrap();
-                return (model.keys().nth(at).unwrap().clone(), None);
+            0 if !latest.is_empty() => {
+                let at = usize::try_from(randomness.below(latest.len() as u64)).unwrap();
+                return (latest.keys().nth(at).unwrap().clone(), None);
             }
             1 => format!("once-{unique}"),
             _ => format!("key-{}", randomness.below(KEYS)),
@@ -189,8 +202,14 @@ impl Ledger {
                     .map(|record| self.record(kind, &format!("{}.{number}.{batch}.{record}", producer.id)))
                     .collect();
                 let role = Role::Leader(LEDGER, self.partition);
-                insist!(self, &mut leader, role, async |client: &mut Client| {
+                let first = insist!(self, &mut leader, role, async |client: &mut Client| {
                     producer.produce_records(client, LEDGER, self.partition, &records).await
+                });
+                self.history.model((LEDGER, self.partition), |model| {
+                    let origin = Origin { timestamp: None, transaction: Some((producer.id, producer.epoch)) };
+                    let batch = records.iter().cloned().map(|(key, value)| Content::Data(key, value));
+                    model.note_acknowledged(first, batch, origin);
+                    (first..).take(records.len()).for_each(|offset| model.note_outcome(offset, is_committed));
                 });
                 written.extend(records);
             }
@@ -200,15 +219,15 @@ impl Ledger {
             });
             self.is_about_to_abort.store(false, Ordering::Relaxed);
             if is_committed {
-                apply(&mut self.model.lock(), written);
+                apply(&mut self.latest.lock(), written);
             }
             sleep(Duration::from_millis(randomness.below(PAUSE_MAX_MS))).await;
         }
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Compares the committed view of each replica with the model. Must be called when all nodes work and the producer
-    /// has ended.
+    /// Compares the committed view of each replica with the latest values. Must be called when all nodes work and the
+    /// producer has ended.
     pub(crate) async fn check(&self) {
         let (partition, role) = (self.partition, Role::Leader(LEDGER, self.partition));
         let metadata = self.finder.any().await.unwrap().metadata().await.unwrap();
@@ -239,8 +258,8 @@ impl Ledger {
             apply(&mut view, values.into_iter().map(record));
             assert_eq!(
                 view,
-                *self.model.lock(),
-                "{LEDGER}-{partition}: the view of node {node} differs from the model"
+                *self.latest.lock(),
+                "{LEDGER}-{partition}: the view of node {node} differs from that of the producer"
             );
         }
     }

@@ -1,7 +1,10 @@
 //! Runs the production code of a whole cluster on a simulated network and simulated disks, driven by one seed.
 #![expect(clippy::unwrap_used, reason = "errors fail the test")]
 
+mod acts;
 mod aging;
+mod application;
+mod archive;
 mod auto_balance;
 mod bad_days;
 mod blocking;
@@ -27,16 +30,19 @@ mod finding;
 mod founding;
 mod generator;
 mod history;
+mod interventions;
 mod invariants;
 mod large_decisions;
 mod ledger;
 mod logs;
 mod mirroring;
 mod mixed_group;
+mod model;
 mod moves;
 mod name_server;
 mod names;
 mod node_rights;
+mod objects;
 mod observer;
 mod open_transactions;
 mod out_of_sync_replicas;
@@ -55,6 +61,7 @@ mod share_consumer;
 mod shrinking;
 mod site;
 mod slow_disks;
+mod stage;
 mod throttling;
 mod tiering;
 mod topics;

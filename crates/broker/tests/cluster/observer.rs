@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dohle_client::admin::{BrokerCondition, ClusterHealth, Finding, GroupLag, Lag, LagDetail};
+use dohle_client::admin::{BrokerCondition, ClusterHealth, Finding, GroupLag, Lag, LagDetail, Severity};
 use dohle_client::{Admin, Properties};
 use dohle_protocol::ApiKey;
 use dohle_protocol::compression::Compression;
@@ -20,6 +20,7 @@ use crate::finding::{Finder, Role};
 use crate::queue_resets::is_provoked;
 use crate::runs::REPLICAS;
 use crate::scenario::Scenario;
+use crate::site::is_in_main;
 use crate::transactional::{Producer, START_MS, Versions};
 use crate::world::{Absences, Cluster, address_of};
 
@@ -128,7 +129,7 @@ impl Observer {
         let group = lags[GROUP].as_ref().map_err(|error| error.message())?;
         self.check_lag(group, asked);
         let (mut findings, lag) = (health.map_err(|error| error.message())?.findings(), group.total());
-        findings.retain(|finding| !is_provoked(finding));
+        findings.retain(|finding| finding.severity() != Severity::Note && !is_provoked(finding));
         let is_known = lag.records.is_some() && lag.age.is_some() && lag.findings().is_empty();
         if findings.is_empty() && is_known { Ok(()) } else { Err(format!("{findings:?}, {lag:?}")) }
     }
@@ -136,7 +137,8 @@ impl Observer {
     /// The nodes whose processes have been dead or paused for this long.
     fn absent_for(&self, time: Duration) -> Vec<i32> {
         let absences = self.absences.lock().unwrap();
-        absences.iter().filter(|(_, absence)| **absence > time + CLOCK_ERROR_MAX).map(|(id, _)| (*id).into()).collect()
+        let absent = absences.iter().filter(|(id, absence)| is_in_main(**id) && **absence > time + CLOCK_ERROR_MAX);
+        absent.map(|(id, _)| (*id).into()).collect()
     }
 
     fn check_health(&self, health: &ClusterHealth, asked: Instant) {

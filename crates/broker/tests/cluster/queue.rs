@@ -21,6 +21,7 @@ use crate::finding::{FINDING_MAX, Finder, REQUEST_TIMEOUT, RETRY, Role, error};
 use crate::history::History;
 use crate::runs::REPLICAS;
 use crate::share_consumer::{ACCEPT, Delivery, GAP, REJECT, RELEASE, ShareSession, dead_letter_header};
+use crate::site::records::Content;
 use crate::workload::{PARTITIONS, TOPIC};
 use crate::world::connect;
 
@@ -141,7 +142,7 @@ impl Queue {
         let Session { partition, leader_epoch, .. } = *session;
         let mut fates = self.fates.lock();
         for Delivery { offset, count, value } in deliveries {
-            self.history.read(partition, *offset, value);
+            self.history.model((TOPIC, partition), |model| model.note_read(*offset, &Content::keyless(value)));
             let fate = fates.entry((partition, *offset)).or_default();
             assert!(
                 fate.confirmed.is_none_or(|(at, epoch)| sent <= at || leader_epoch < epoch),

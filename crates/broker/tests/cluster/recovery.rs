@@ -13,8 +13,8 @@ use dohle_quorum::{
     FileStore, METADATA_FOLDER, MetadataLogStore, MetadataOrigin, QuorumError, Recovery, RecoveryError, StoppedNode,
     StoredMetadata, has_metadata_log,
 };
-use dohle_seams::simulated::SimulatedDisk;
-use dohle_seams::{Disk, Offload};
+use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
+use dohle_seams::{Disk, Offload, OpenMode, RandomnessExt};
 
 use crate::controllers::wait_for_members;
 use crate::replication::create_topic;
@@ -68,12 +68,12 @@ pub(crate) fn rebuild(
     recovery.carry_out(&opener(disk))
 }
 
-pub(crate) fn join(disk: &Arc<SimulatedDisk>, config: &ServerConfig) -> Result<PathBuf, RecoveryError> {
+fn join(disk: &Arc<SimulatedDisk>, config: &ServerConfig) -> Result<PathBuf, RecoveryError> {
     Recovery::join(&stopped(disk), config)?.carry_out(&opener(disk))
 }
 
 /// Runs a command whose disk loses its power after `writes`. Returns whether it has finished before.
-pub(crate) fn with_power_failure(
+fn with_power_failure(
     disk: &SimulatedDisk,
     writes: u64,
     command: impl FnOnce() -> Result<PathBuf, RecoveryError>,
@@ -83,6 +83,39 @@ pub(crate) fn with_power_failure(
     disk.power_loss();
     disk.fail_after(None);
     has_finished
+}
+
+/// Rebuilds the quorum of a stopped cluster from the latest metadata on a disk that is not `lost`, and lets the other
+/// nodes join. Power failures interrupt the commands. Returns the first voter.
+pub(crate) fn rebuild_quorum(
+    cluster: &Cluster,
+    nodes: &[u8],
+    controllers: &[u8],
+    lost: &[u8],
+    randomness: &SeededRandomness,
+) -> u8 {
+    let kept = nodes.iter().filter(|id| !lost.contains(id));
+    let source = *kept.max_by_key(|id| inspect(cluster.disk(**id)).unwrap().position()).unwrap();
+    let mut candidates = [source].into_iter().chain(nodes.iter().copied().filter(|id| !lost.contains(id)));
+    let target = candidates.find(|id| controllers.contains(id)).unwrap_or(controllers[0]);
+    let (disk, id) = (cluster.disk(target), randomness.uuid());
+    while !with_power_failure(disk, randomness.below(120), || {
+        rebuild(disk, &cluster.config(target), cluster.disk(source), id)
+    }) {}
+    // A new disk of a broker may have followed a cluster that was founded again.
+    for id in nodes.iter().filter(|id| **id != target && (controllers.contains(id) || lost.contains(id))) {
+        let disk = cluster.disk(*id);
+        while !with_power_failure(disk, randomness.below(80), || join(disk, &cluster.config(*id))) {}
+    }
+    target
+}
+
+/// What the operating system does within half a minute.
+pub(crate) fn write_back(disk: &SimulatedDisk) {
+    for path in paths(disk) {
+        disk.open(&path, OpenMode::ReadWrite).unwrap().sync().unwrap();
+        disk.sync_directory(path.parent().unwrap()).unwrap();
+    }
 }
 
 /// All files below the log directory.

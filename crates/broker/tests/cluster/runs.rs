@@ -1,26 +1,35 @@
 //! Runs a cluster under the faults of a [`Scenario`]. Afterwards it must heal, and no client may have observed anything
 //! inconsistent. `chaos.rs` runs many of them.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
+use dohle_bucket::simulated::SimulatedBucket;
 use dohle_protocol::messages::MetadataResponse;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::aging;
+use crate::archive;
 use crate::auto_balance::wait_for_rest;
-use crate::faults::{Fault, carry_out};
+use crate::cases::Cases;
+use crate::faults::Fault;
 use crate::fetch_sessions;
 use crate::finding::Finder;
+use crate::history::History;
+use crate::interventions::Intervention;
 use crate::invariants::check_replicas_are_equal;
 use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
+use crate::objects::Objects;
 use crate::observer::Observer;
 use crate::queue::{self, Queue};
 use crate::queue_resets::RewoundGroup;
 use crate::readers::{self, Readers};
 use crate::scenario::{Clients, Scenario};
+use crate::stage::{BUCKET_PROPERTIES, Stage};
 use crate::topics;
 use crate::transactions::COPIES;
 use crate::workload::{PARTITIONS, TOPIC, Workload};
@@ -30,6 +39,8 @@ use crate::world::{Cluster, connect};
 const HEALING_MAX: Duration = Duration::from_secs(30);
 /// The same after faults of names.
 pub(crate) const HEALING_OF_NAMES_MAX: Duration = Duration::from_secs(10);
+/// In addition, if operations of the bucket hang: a follower may need several of them.
+const HEALING_OF_STALLS: Duration = Duration::from_mins(2);
 /// In addition, at a distance: a follower may need a round trip for each small segment or response.
 const HEALING_ROUND_TRIPS: u32 = 300;
 /// What a distance adds to a gap in the service: for an election of leaders, new connections and a rebalance.
@@ -40,6 +51,8 @@ const COPYING_ROUND_TRIPS: u32 = 400;
 const LAST_REQUESTS: Duration = Duration::from_secs(3);
 /// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
 const MARKER_ROUND_TRIPS: u32 = 12;
+/// Without the crowd, whose time limits are tight, the machines take longer turns. That is much cheaper.
+const COARSE_STEP: Duration = Duration::from_millis(10);
 pub(crate) const REPLICAS: usize = 3;
 
 /// What a run without a violation looked like.
@@ -48,6 +61,7 @@ pub(crate) struct Report {
     pub(crate) acknowledged: usize,
     /// From the last fault until all ISRs were whole.
     pub(crate) healing: Duration,
+    pub(crate) cases: Cases,
 }
 
 /// Everything that a broker says about topics, in a fixed order, and whether all replicas are in sync.
@@ -128,7 +142,7 @@ async fn watch(gap_max: Duration, workload: Arc<Workload>, readers: Option<Arc<R
     }
 }
 
-/// The clients of a run.
+/// The clients that run as tasks, and count on a cluster that stays the same and loses nothing.
 struct Crowd {
     workload: Arc<Workload>,
     ledgers: Vec<Arc<Ledger>>,
@@ -143,23 +157,28 @@ struct Crowd {
 }
 
 impl Crowd {
-    fn start(scenario: &Scenario, cluster: &mut Cluster) -> Self {
+    fn start(scenario: &Scenario, cluster: &mut Cluster, history: &Arc<History>) -> Self {
         let Scenario { nodes, randomness, .. } = *scenario;
         let network = Arc::clone(&cluster.network);
-        let described = scenario.clone();
+        let (described, observed) = (scenario.clone(), Arc::clone(history));
         let workload = cluster.run(async move {
             let mut client = connect(&network, 2).await.unwrap();
             for (topic, partitions) in [(TOPIC, PARTITIONS), (COPIES, PARTITIONS), (LEDGER, ledger::PARTITIONS)] {
-                let settings = described.topic(topic);
+                let mut settings = described.topic(topic);
+                settings.retain(|setting| !described.tiering_of(topic).contains(setting));
                 client.create_replicated_topic(topic, partitions, REPLICAS as i16, &settings).await.unwrap();
+                observed.add_topic(topic, partitions, described.policy(topic));
             }
-            Workload::new(randomness, nodes, network, described.aged_without.is_some())
+            Workload::new(randomness, nodes, network, observed, described.aged_without.is_some())
         });
         let has = |clients| scenario.clients.contains(&clients);
         let ledgers = (0..ledger::PARTITIONS).filter(|_| has(Clients::Ledger));
         let ledgers: Vec<_> =
-            ledgers.map(|partition| Ledger::new(randomness, nodes, &cluster.network, partition)).collect();
+            ledgers.map(|partition| Ledger::new(randomness, nodes, &cluster.network, history, partition)).collect();
         if let Some(absent) = scenario.aged_without {
+            for partition in history.partitions().into_iter().filter(|(topic, _)| *topic != COPIES) {
+                history.model(partition, |model| model.gapless_from = aging::LOG_END);
+            }
             aging::age(cluster, scenario, &ledgers, absent);
             // Otherwise the faults strike while that node catches up.
             if scenario.gap_max.is_some() {
@@ -196,8 +215,7 @@ impl Crowd {
         for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
             cluster.spawn(Arc::clone(mixed).run());
         }
-        let queue =
-            has(Clients::Queue).then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(&workload.history)));
+        let queue = has(Clients::Queue).then(|| Queue::new(randomness, nodes, &cluster.network, Arc::clone(history)));
         if let Some(queue) = &queue {
             let prepared = Arc::clone(queue);
             cluster.run(async move { prepared.prepare().await });
@@ -258,7 +276,7 @@ impl Crowd {
         }
     }
 
-    /// Lets all clients finish, and checks what they have observed.
+    /// Lets all clients finish.
     fn finish(&self, cluster: &mut Cluster, round_trip: Duration) {
         let Self { workload, ledgers, .. } = self;
         workload.end();
@@ -278,22 +296,23 @@ impl Crowd {
         cluster.wait_until("everything is copied", |_| is_copied());
         cluster.wait_until("the last transactions end", |_| ledgers.iter().all(|ledger| ledger.has_ended()));
         cluster.run_for(MARKER_ROUND_TRIPS * round_trip);
-        for partition in 0..PARTITIONS {
-            let content = {
-                let workload = Arc::clone(workload);
-                cluster.run(async move { workload.read_all(partition).await })
-            };
-            workload.history.check(partition, workload.offsets_from(0), &content);
+    }
+
+    /// Checks what the clients have made of the records in each partition of [`TOPIC`].
+    fn check(&self, cluster: &mut Cluster, contents: Vec<Vec<(i64, String)>>) {
+        let Self { workload, ledgers, .. } = self;
+        for (partition, content) in (0..).zip(contents) {
             if let Some(rewound) = self.rewound.clone().filter(|_| partition == 0) {
                 let content = content.clone();
                 cluster.run(async move { rewound.check(&content).await });
             }
             if let Some(queue) = self.queue.clone() {
+                let content = content.clone();
                 cluster.run(async move { queue.check(partition, &content).await });
             }
             if self.copiers > 0 {
                 let copier = workload.copier(partition);
-                cluster.run(async move { copier.check().await });
+                cluster.run(async move { copier.check(content).await });
             }
             for topic in [TOPIC, COPIES] {
                 check_replicas_are_equal(cluster, &format!("{topic}-{partition}"));
@@ -313,18 +332,29 @@ fn healing_max(scenario: &Scenario) -> Duration {
     let is_about_names = faults().any(|fault| matches!(fault, Fault::Names(_)))
         && faults().all(|fault| matches!(fault, Fault::Names(_) | Fault::Kill(_) | Fault::RaiseDohleVersion))
         && !scenario.properties.contains_key("auto.balance.enable");
-    HEALING_ROUND_TRIPS * scenario.round_trip + if is_about_names { HEALING_OF_NAMES_MAX } else { HEALING_MAX }
+    let has_stalls = faults().any(|fault| *fault == Fault::Intervention(Intervention::BucketStalls));
+    let stalls = if has_stalls { HEALING_OF_STALLS } else { Duration::ZERO };
+    stalls + HEALING_ROUND_TRIPS * scenario.round_trip + if is_about_names { HEALING_OF_NAMES_MAX } else { HEALING_MAX }
 }
 
-/// Runs a scenario. Panics at the first violation.
-pub(crate) fn run(scenario: &Scenario) -> Report {
+/// Starts the main cluster.
+fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
-    let of_clients = [readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
-    let properties = match scenario.aged_without {
-        Some(_) => of_clients + aging::PROPERTIES + &scenario.property_lines() + aging::WITHOUT_SNAPSHOTS,
-        None => of_clients + &scenario.property_lines(),
+    let mut properties = [readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
+    if scenario.clients.contains(&Clients::Archive) {
+        properties += archive::PROPERTIES;
+    }
+    if scenario.has_bucket {
+        properties += BUCKET_PROPERTIES;
+    }
+    properties += &match scenario.aged_without {
+        Some(_) => [aging::PROPERTIES, &scenario.property_lines(), aging::WITHOUT_SNAPSHOTS].concat(),
+        None => scenario.property_lines(),
     };
     let mut cluster = Cluster::with_controllers(randomness, nodes, controllers, &properties);
+    if let Some(objects) = objects {
+        (1..=nodes).for_each(|node| cluster.set_bucket(node, &objects.bucket));
+    }
     if scenario.is_secured {
         cluster.secure();
     }
@@ -334,24 +364,62 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
     if scenario.aged_without.is_none() {
         cluster.set_round_trip(scenario.round_trip);
     }
+    if !scenario.has_crowd() {
+        cluster.set_step(COARSE_STEP);
+    }
     cluster.start(&(1..=nodes).collect::<Vec<_>>());
-    let crowd = Crowd::start(scenario, &mut cluster);
-    let observer = (scenario.clients.contains(&Clients::Observer))
-        .then(|| Observer::start(scenario, &mut cluster, Arc::clone(&crowd.faults_are_over)));
-    carry_out(scenario, &mut cluster);
-    crowd.faults_are_over.store(true, Ordering::Relaxed);
+    cluster
+}
 
-    let healing = wait_until_whole(scenario, &mut cluster);
+/// Checks that the cluster heals after the first faults, and lets the crowd finish. Returns the time of the healing.
+fn heal(scenario: &Scenario, cluster: &mut Cluster, crowd: &Crowd, observer: Option<Arc<Observer>>) -> Duration {
+    crowd.faults_are_over.store(true, Ordering::Relaxed);
+    let healing = wait_until_whole(scenario, cluster);
     // From now on, a node that fails is a violation again.
-    (1..=nodes).for_each(|node| cluster.may_fail(node, false));
+    (1..=scenario.nodes).for_each(|node| cluster.may_fail(node, false));
     if scenario.properties.contains_key("auto.balance.enable") {
-        wait_for_rest(&mut cluster, nodes);
+        wait_for_rest(cluster, scenario.nodes);
     }
     if let Some(observer) = observer {
-        observer.check_all_is_well(&mut cluster);
+        observer.check_all_is_well(cluster);
     }
-    crowd.check_readers(&mut cluster, scenario.round_trip);
-    crowd.finish(&mut cluster, scenario.round_trip);
-    let history = &crowd.workload.history;
-    Report { events: history.events(), acknowledged: history.acknowledged_count(), healing }
+    crowd.check_readers(cluster, scenario.round_trip);
+    crowd.finish(cluster, scenario.round_trip);
+    healing
+}
+
+/// The values in each partition of [`TOPIC`], with their offsets.
+async fn read_orders(stage: &Stage<'_>) -> Vec<Vec<(i64, String)>> {
+    let mut contents = Vec::new();
+    for partition in 0..PARTITIONS {
+        let entries = stage.main().check_log((TOPIC, partition)).await.entries.into_iter();
+        contents.push(entries.filter_map(|(offset, entry)| Some((offset, entry.value()?.to_owned()))).collect());
+    }
+    contents
+}
+
+/// Runs a scenario. Panics at the first violation.
+pub(crate) fn run(scenario: &Scenario) -> Report {
+    let history = Arc::<History>::default();
+    let objects = scenario.has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(scenario.randomness))));
+    let world = RefCell::new(start(scenario, objects.as_deref()));
+    let stage = Stage::new(scenario, &world, &history, objects);
+    let crowd = Crowd::start(scenario, &mut world.borrow_mut(), &history);
+    let observer = (scenario.clients.contains(&Clients::Observer))
+        .then(|| Observer::start(scenario, &mut world.borrow_mut(), Arc::clone(&crowd.faults_are_over)));
+    stage.play(stage.prepare());
+    stage.play(stage.begin());
+    let healing = heal(scenario, &mut world.borrow_mut(), &crowd, observer);
+    let contents = stage.play(read_orders(&stage));
+    crowd.check(&mut world.borrow_mut(), contents);
+
+    world.borrow().end_clients();
+    world.borrow_mut().set_step(COARSE_STEP);
+    stage.play(stage.check());
+    for act in &scenario.acts {
+        stage.play(stage.act(act));
+        stage.play(stage.check());
+    }
+    stage.main().count("simulated seconds", world.borrow().time().as_secs());
+    Report { events: history.events(), acknowledged: history.acknowledged_count(), healing, cases: stage.cases() }
 }

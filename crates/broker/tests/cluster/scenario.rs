@@ -1,4 +1,4 @@
-//! A run of the simulated cluster as explicit data, with a text form. A seed only generates it (`generator.rs`), so
+//! A run of the simulated cluster as explicit data, with a text form. A seed only generates it (`generator/`), so
 //! that a run can be kept after seeds have changed their meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,12 +6,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::acts::Act;
 use crate::faults::Fault;
+use crate::model::Policy;
+use crate::site::Layout;
 
 /// Names with values, for example of properties.
 pub(crate) type Values = BTreeMap<String, String>;
 
-/// A fault with its times since the start of the clients.
+/// A fault with its times since the start of the clients, or of its act.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) begins: Duration,
@@ -19,7 +22,7 @@ pub(crate) struct Planned {
     pub(crate) fault: Fault,
 }
 
-/// A kind of clients.
+/// A kind of clients. All but the last three form the *crowd*, which leaves before the first act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clients {
     /// Producers and consumers of the topic that most others read (`workload.rs`).
@@ -40,10 +43,16 @@ pub(crate) enum Clients {
     Sessions,
     /// Asks for the findings and for lag (`observer.rs`). It only runs in scenarios that name it.
     Observer,
+    /// Uses a topic that loses its old records (`archive.rs`). It only runs in scenarios that name it, as do the next.
+    Archive,
+    /// Deletes records of that topic.
+    Purger,
+    /// Moves from one cluster to the next with a mirror (`application.rs`).
+    Application,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 9] = [
+    const ALL: [(Self, &'static str); 12] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
@@ -53,6 +62,9 @@ impl Clients {
         (Self::Queue, "queue"),
         (Self::Sessions, "sessions"),
         (Self::Observer, "observer"),
+        (Self::Archive, "archive"),
+        (Self::Purger, "purger"),
+        (Self::Application, "application"),
     ];
 }
 
@@ -69,6 +81,10 @@ pub(crate) struct Scenario {
     pub(crate) round_trip: Duration,
     /// In an aged cluster, the node that has been away for months (`aging.rs`).
     pub(crate) aged_without: Option<u8>,
+    /// Whether the nodes have a bucket.
+    pub(crate) has_bucket: bool,
+    /// A second cluster, which mirrors the topics that have a model. Its machines have the numbers from 11 on.
+    pub(crate) mirror: Option<Layout>,
     /// The seed of latencies, schedulers, disks and clients.
     pub(crate) randomness: u64,
     pub(crate) clients: BTreeSet<Clients>,
@@ -81,6 +97,8 @@ pub(crate) struct Scenario {
     pub(crate) topics: BTreeMap<String, Values>,
     /// In the order of their beginnings.
     pub(crate) faults: Vec<Planned>,
+    /// What follows once these faults have ended, and the crowd has made its checks.
+    pub(crate) acts: Vec<Act>,
 }
 
 impl Default for Scenario {
@@ -91,16 +109,15 @@ impl Default for Scenario {
             is_secured: false,
             round_trip: Duration::ZERO,
             aged_without: None,
+            has_bucket: false,
+            mirror: None,
             randomness: 0,
-            clients: Clients::ALL
-                .iter()
-                .map(|(clients, _)| *clients)
-                .filter(|it| ![Clients::Queue, Clients::Sessions, Clients::Observer].contains(it))
-                .collect(),
+            clients: Clients::ALL.iter().map(|(clients, _)| *clients).filter(|it| *it <= Clients::Topics).collect(),
             gap_max: None,
             properties: Values::new(),
             topics: BTreeMap::new(),
             faults: Vec::new(),
+            acts: Vec::new(),
         }
     }
 }
@@ -116,6 +133,33 @@ impl Scenario {
         let settings = self.topics.get(name).into_iter().flatten();
         settings.map(|(name, value)| (name.as_str(), value.as_str())).collect()
     }
+
+    /// Those of them that concern the bucket.
+    pub(crate) fn tiering_of(&self, name: &str) -> Vec<(&str, &str)> {
+        let mut settings = self.topic(name);
+        settings.retain(|(name, _)| name.starts_with("remote.") || name.starts_with("local."));
+        settings
+    }
+
+    /// Whether a topic is tiered from the start.
+    pub(crate) fn is_tiered(&self, name: &str) -> bool {
+        self.topic(name).contains(&("remote.storage.enable", "true"))
+    }
+
+    /// What the settings of a topic let brokers remove.
+    pub(crate) fn policy(&self, name: &str) -> Policy {
+        let settings: BTreeMap<_, _> = self.topic(name).into_iter().collect();
+        let number = |name: &str| settings.get(name).map(|value| value.parse::<i64>().unwrap());
+        if settings.get("cleanup.policy") == Some(&"compact") {
+            let keeps_for_a_day = number("delete.retention.ms") == Some(86_400_000);
+            return Policy::Compact { forgets: !keeps_for_a_day || self.aged_without.is_some() };
+        }
+        number("retention.bytes").map(Policy::Bytes).or(number("retention.ms").map(Policy::Ms)).unwrap_or_default()
+    }
+
+    pub(crate) fn has_crowd(&self) -> bool {
+        self.clients.iter().any(|clients| *clients < Clients::Archive)
+    }
 }
 
 impl fmt::Display for Scenario {
@@ -126,6 +170,12 @@ impl fmt::Display for Scenario {
         writeln!(f, "clients {}", clients.map(|(_, name)| *name).collect::<Vec<_>>().join(" "))?;
         if let Some(node) = self.aged_without {
             writeln!(f, "aged-without {node}")?;
+        }
+        if self.has_bucket {
+            writeln!(f, "bucket true")?;
+        }
+        if let Some(Layout { nodes, controllers, .. }) = self.mirror {
+            writeln!(f, "mirror {nodes} {controllers}")?;
         }
         if let Some(gap_max) = self.gap_max {
             writeln!(f, "serves {}", gap_max.as_millis())?;
@@ -138,11 +188,20 @@ impl fmt::Display for Scenario {
                 writeln!(f, "topic {topic} {name}={value}")?;
             }
         }
-        for Planned { begins, ends, fault } in &self.faults {
-            writeln!(f, "from {} to {} {fault}", begins.as_millis(), ends.as_millis())?;
+        write_faults(f, &self.faults)?;
+        for Act { operation, faults } in &self.acts {
+            writeln!(f, "then {operation}")?;
+            write_faults(f, faults)?;
         }
         Ok(())
     }
+}
+
+fn write_faults(f: &mut fmt::Formatter<'_>, faults: &[Planned]) -> fmt::Result {
+    for Planned { begins, ends, fault } in faults {
+        writeln!(f, "from {} to {} {fault}", begins.as_millis(), ends.as_millis())?;
+    }
+    Ok(())
 }
 
 fn setting(text: &str) -> Option<(String, String)> {
@@ -160,7 +219,7 @@ fn planned(text: &str) -> Option<Planned> {
 impl Scenario {
     /// Applies a line of the text form. Returns `None` if it is invalid.
     fn apply(&mut self, line: &str) -> Option<()> {
-        let (subject, rest) = line.split_once(' ')?;
+        let (subject, rest) = line.split_once(' ').unwrap_or((line, ""));
         match subject {
             "nodes" => self.nodes = rest.parse().ok()?,
             "controllers" => self.controllers = rest.parse().ok()?,
@@ -172,13 +231,24 @@ impl Scenario {
                 self.clients = rest.split_whitespace().map(named).collect::<Option<_>>()?;
             }
             "aged-without" => self.aged_without = Some(rest.parse().ok()?),
+            "bucket" => self.has_bucket = rest.parse().ok()?,
+            "mirror" => {
+                let (nodes, controllers) = rest.split_once(' ')?;
+                let (nodes, controllers) = (nodes.parse().ok()?, controllers.parse().ok()?);
+                self.mirror = Some(Layout { nodes, controllers, properties: "" });
+            }
             "serves" => self.gap_max = Some(Duration::from_millis(rest.parse().ok()?)),
             "set" => self.properties.extend([setting(rest)?]),
             "topic" => {
                 let (topic, rest) = rest.split_once(' ')?;
                 self.topics.entry(topic.to_owned()).or_default().extend([setting(rest)?]);
             }
-            "from" => self.faults.push(planned(rest)?),
+            "then" => self.acts.push(Act { operation: rest.parse().ok()?, faults: Vec::new() }),
+            "from" => {
+                let faults = self.acts.last_mut().map_or(&mut self.faults, |act| &mut act.faults);
+                faults.push(planned(rest)?);
+                faults.sort_by_key(|planned| planned.begins);
+            }
             _ => return None,
         }
         Some(())
@@ -188,13 +258,13 @@ impl Scenario {
 impl FromStr for Scenario {
     type Err = String;
 
-    /// Reads the text form: one statement per line. Lines that begin with `#` are comments.
+    /// Reads the text form: one statement per line. Lines that begin with `#` are comments. A fault
+    /// belongs to the last act before it.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut scenario = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             scenario.apply(line).ok_or_else(|| format!("invalid line: {line}"))?;
         }
-        scenario.faults.sort_by_key(|planned| planned.begins);
         Ok(scenario)
     }
 }

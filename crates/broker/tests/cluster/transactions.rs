@@ -156,10 +156,8 @@ impl Copier {
     }
 
     /// Compares the committed copies with the input. They are equal if every record was copied exactly once.
-    pub(crate) async fn check(&self) {
+    pub(crate) async fn check(&self, input: Vec<(i64, String)>) {
         let mut any = self.connect(1).await.unwrap();
-        let input =
-            self.leader(&mut any, self.input).await.unwrap().read_all(self.input, self.partition).await.unwrap();
         let mut output = self.leader(&mut any, COPIES).await.unwrap();
         let copies = output.read_committed(COPIES, self.partition, 0).await.unwrap().unwrap().values;
         let input: Vec<String> = input.into_iter().map(|(_, value)| value).collect();

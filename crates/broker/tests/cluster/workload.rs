@@ -19,6 +19,8 @@ use crate::aging::{FIRST_SEQUENCE, LOG_END, old_offsets};
 use crate::client::Client;
 use crate::finding::FINDING_MAX;
 use crate::history::History;
+use crate::model::Origin;
+use crate::site::records::Content;
 use crate::transactions::Copier;
 use crate::world::connect;
 
@@ -43,7 +45,7 @@ pub(crate) struct Workload {
     network: Arc<SimulatedNetwork>,
     nodes: u8,
     is_aged: bool,
-    pub(crate) history: Arc<History>,
+    history: Arc<History>,
     randomness: SeededRandomness,
     started: Instant,
     /// When a producer of each partition last succeeded.
@@ -52,13 +54,20 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub(crate) fn new(seed: u64, nodes: u8, network: Arc<SimulatedNetwork>, is_aged: bool) -> Arc<Self> {
-        let history = Arc::<History>::default();
+    pub(crate) fn new(
+        seed: u64,
+        nodes: u8,
+        network: Arc<SimulatedNetwork>,
+        history: Arc<History>,
+        is_aged: bool,
+    ) -> Arc<Self> {
         for partition in (0..PARTITIONS).filter(|_| is_aged) {
-            for offset in old_offsets() {
-                history.sent(partition, &offset.to_string());
-                history.acknowledged(partition, offset, &offset.to_string());
-            }
+            history.model((TOPIC, partition), |model| {
+                for offset in old_offsets() {
+                    model.note_sent(&offset.to_string());
+                    model.note_acknowledged(offset, [Content::keyless(&offset.to_string())], Origin::default());
+                }
+            });
         }
         Arc::new(Self {
             network,
@@ -73,7 +82,7 @@ impl Workload {
     }
 
     /// The offsets at which a partition has values, or will have them.
-    pub(crate) fn offsets_from(&self, position: i64) -> impl Iterator<Item = i64> + use<> {
+    fn offsets_from(&self, position: i64) -> impl Iterator<Item = i64> + use<> {
         let old_end = if self.is_aged { LOG_END } else { 0 };
         old_offsets().filter(move |offset| (position..old_end).contains(offset)).chain(position.max(old_end)..)
     }
@@ -103,7 +112,8 @@ impl Workload {
 
     fn acknowledged(&self, partition: i32, offset: i64, value: &str) {
         self.appends.lock().insert(partition, Instant::now());
-        self.history.acknowledged(partition, offset, value);
+        let batch = [Content::keyless(value)];
+        self.history.model((TOPIC, partition), |model| model.note_acknowledged(offset, batch, Origin::default()));
     }
 
     fn goes_on(&self) -> bool {
@@ -156,12 +166,6 @@ impl Workload {
         answer.ok()?.ok()
     }
 
-    /// Reads a whole partition. Must be called when all nodes work.
-    pub(crate) async fn read_all(&self, partition: i32) -> Vec<(i64, String)> {
-        let mut leader = self.find_leader(partition).await.unwrap();
-        leader.client.read_all(TOPIC, partition).await.unwrap()
-    }
-
     /// Produces values one after the other. Never sends a value twice.
     pub(crate) async fn produce(self: Arc<Self>, partition: i32) {
         let (mut leader, mut last) = (None, -1);
@@ -170,7 +174,7 @@ impl Workload {
                 return;
             }
             let value = format!("plain-{partition}-{number}");
-            self.history.sent(partition, &value);
+            self.history.model((TOPIC, partition), |model| model.note_sent(&value));
             let values = [value];
             let answer = self
                 .ask(&mut leader, partition, async |leader| leader.client.produce(TOPIC, partition, &values).await)
@@ -204,7 +208,7 @@ impl Workload {
                 return;
             }
             let value = format!("idempotent-{partition}-{sequence}");
-            self.history.sent(partition, &value);
+            self.history.model((TOPIC, partition), |model| model.note_sent(&value));
             let mut batch = BatchBuilder::new(Compression::None).producer(producer_id, 0, sequence);
             batch.record(1_767_225_600_000, None, Some(value.as_bytes()), &[]);
             let batch = batch.build();
@@ -273,7 +277,7 @@ impl Workload {
                 );
                 for (expected, (offset, value)) in self.offsets_from(position).zip(&fetched.values) {
                     assert_eq!(*offset, expected, "partition {partition}: consumers miss a record");
-                    self.history.read(partition, *offset, value);
+                    self.history.model((TOPIC, partition), |model| model.note_read(*offset, &Content::keyless(value)));
                 }
                 position = fetched.next_offset;
                 if code != ErrorCode::None.code() {

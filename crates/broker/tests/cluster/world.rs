@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dohle_broker::{Listen, LogLevel, Node, NodeOptions, RememberedLevels};
-use dohle_bucket::Bucket;
 use dohle_bucket::simulated::SimulatedBucket;
 use dohle_config::{Listener, ServerConfig, Settings};
 use dohle_log::{LogDirectory, MetaProperties};
@@ -25,6 +24,7 @@ use dohle_seams::{RandomnessExt, WallClock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, RngSeed, Runtime, UnhandledPanic};
+use tokio::task::AbortHandle;
 
 use crate::client::Client;
 use crate::logs;
@@ -143,7 +143,9 @@ struct Machine {
     id: u8,
     disk: Arc<SimulatedDisk>,
     pace: SharedPace,
-    bucket: Option<Arc<dyn Bucket>>,
+    bucket: Option<Arc<SimulatedBucket>>,
+    /// False if another cluster owns the bucket.
+    may_change_bucket: bool,
     properties: String,
     config: Arc<ServerConfig>,
     cluster_id: String,
@@ -173,6 +175,7 @@ impl Machine {
             disk: formatted_disk(seed + (u64::from(id) << 8), &config, cluster_id, DirectoryId(Uuid([id; 16]))),
             pace: SharedPace::default(),
             bucket: None,
+            may_change_bucket: true,
             config,
             cluster_id: cluster_id.to_owned(),
             clock_error_ms: Arc::default(),
@@ -217,6 +220,8 @@ pub(crate) struct Cluster {
     pub(crate) absences: Absences,
     machines: Vec<Machine>,
     clients: Runtime,
+    /// The clients that were started there.
+    tasks: Mutex<Vec<AbortHandle>>,
 }
 
 fn runtime(seed: u64) -> Runtime {
@@ -297,6 +302,7 @@ impl Cluster {
             absences: Absences::default(),
             machines: (1..=count).map(|id| Machine::new(seed, id, id, CLUSTER_ID, controllers, extra)).collect(),
             clients: runtime(seed),
+            tasks: Mutex::default(),
         }
     }
 
@@ -456,14 +462,14 @@ impl Cluster {
         self.swap_disk(id, formatted_disk(seed, &self.config(id), CLUSTER_ID, directory_id));
     }
 
-    /// Names the cluster for which a node's disk is formatted now.
-    pub(crate) fn set_cluster_id(&mut self, id: u8, cluster_id: &str) {
-        self.machine(id).cluster_id = cluster_id.to_owned();
-    }
-
     /// Gives a node a bucket from its next start on.
     pub(crate) fn set_bucket(&mut self, id: u8, bucket: &Arc<SimulatedBucket>) {
-        self.machine(id).bucket = Some(Arc::clone(bucket) as _);
+        self.machine(id).bucket = Some(Arc::clone(bucket));
+    }
+
+    /// Makes it a violation if a node begins a write or a deletion in its bucket.
+    pub(crate) fn forbid_bucket_changes(&mut self, id: u8) {
+        self.machine(id).may_change_bucket = false;
     }
 
     /// Gives a stopped node a disk that it has had before, and returns its present one.
@@ -516,7 +522,7 @@ impl Cluster {
         let runtime = runtime(seed);
         let node = Arc::<Mutex<Option<Node>>>::default();
         let (started, config, disk) = (Arc::clone(&node), Arc::clone(&machine.config), Arc::clone(&machine.disk));
-        let (pace, bucket) = (machine.pace.clone(), machine.bucket.clone());
+        let (pace, bucket) = (machine.pace.clone(), machine.bucket.clone().map(|bucket| bucket as _));
         let (life, cluster_id, error_ms) =
             (machine.lives, machine.cluster_id.clone(), Arc::clone(&machine.clock_error_ms));
         let refusal = Arc::<Mutex<Option<String>>>::default();
@@ -697,7 +703,7 @@ impl Cluster {
     }
 
     /// Advances the time of all nodes and clients by one step.
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         logs::set_time(self.time);
         self.schedule();
         for machine in &mut self.machines {
@@ -707,7 +713,11 @@ impl Cluster {
             *absence = if running.is_some() { Duration::ZERO } else { *absence + self.step };
             if let Some(life) = running {
                 let _span = tracing::error_span!("node", id = machine.id).entered();
+                let foreign_bucket = machine.bucket.as_ref().filter(|_| !machine.may_change_bucket);
+                let changes = || foreign_bucket.map(|bucket| bucket.counts().changes());
+                let before = changes();
                 life.runtime.block_on(async { tokio::time::sleep(self.step).await });
+                assert_eq!(before, changes(), "node {} changes a bucket that its cluster does not own", machine.id);
                 if life.has_stopped.load(Ordering::Relaxed) {
                     self.network.close_all(address_of(machine.id));
                     self.network.close_all(controller_address(machine.id));
@@ -772,16 +782,16 @@ impl Cluster {
     /// Starts a client, which runs as simulated time passes.
     pub(crate) fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
         let (network, time) = (Arc::clone(&self.network), self.time);
-        self.clients.spawn(async move {
+        let task = self.clients.spawn(async move {
             network.join(time);
             client.await;
         });
+        self.tasks.lock().unwrap().push(task.abort_handle());
     }
 
-    /// Lets a client proceed as far as it can without waiting. Returns its result if it is done.
-    pub(crate) fn poll<T>(&self, client: impl Future<Output = T> + Unpin) -> Option<T> {
-        let _entered = self.clients.enter();
-        client.now_or_never()
+    /// Ends all clients that were started, and closes their connections.
+    pub(crate) fn end_clients(&self) {
+        self.tasks.lock().unwrap().drain(..).for_each(|task| task.abort());
     }
 
     /// Runs a client to completion while the cluster runs.

@@ -1,28 +1,46 @@
-//! A mirror between two clusters that are 150 ms apart.
-//!
-//! `make simulate-mirroring SEEDS=1000` runs many seeds (`run.rs`). `SEED=17 DOHLE_LOG=info,cluster=debug` shows the
-//! course of one, in which the second cluster has the machines from 11 on. `scenarios/` stages the rare cases.
+//! Short stories about a mirror, which stage its rare cases. It runs in the west, and copies from the east, unless it
+//! is reversed. The west has the machines from 11 on.
 
-mod checks;
-mod clients;
-mod disturbances;
-mod model;
-mod run;
-mod scenarios;
+mod compaction;
+mod divergence;
+mod failback;
+mod log_start;
+mod metadata;
+mod offsets;
+mod stopping;
+mod tiered;
 
-use crate::cases::{Cases, run_seeds};
+use crate::site::operator::Settings;
+use crate::site::{Partition, Site};
 
-#[test]
-fn mirror_survives_random_faults() {
-    let runs: Vec<Cases> = (40..44).map(run::run).collect();
-    for case in ["planned stops", "forced stops", "reversals", "refused batches", "compacted records"] {
-        assert!(runs.iter().any(|cases| cases.get(case) > Some(&0)), "no seed has {case}");
-    }
-    assert_eq!(run::run(41), runs[1], "a seed gives another run each time");
+const TOPIC: &str = "events";
+const EVENTS: Partition = (TOPIC, 0);
+/// Each batch gets a segment of its own, which is compacted soon.
+const COMPACTED: Settings<'_> =
+    &[("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0.01")];
+
+/// Creates the topic with some records, and a mirror that has caught up.
+async fn mirror(east: &Site<'_>, west: &Site<'_>, settings: Settings<'_>, records: &[&str]) {
+    east.create_topic(TOPIC, 1, settings).await;
+    east.write(EVENTS, records).await;
+    catch_up(east, west).await;
 }
 
-#[test]
-#[ignore = "run it with `make simulate-mirroring`"]
-fn simulate() {
-    run_seeds(run::run);
+async fn catch_up(east: &Site<'_>, west: &Site<'_>) {
+    west.create_mirror(east, &[]).await;
+    west.wait_for_topics(|topic| topic.has_caught_up).await;
+    west.wait_for_copy(east, EVENTS).await;
+}
+
+/// Pauses the mirror, or cuts the link, while something happens at the source.
+async fn unnoticed(east: &Site<'_>, west: &Site<'_>, pauses: bool, event: impl Future<Output = ()>) {
+    if pauses {
+        west.pause_mirror().await;
+        event.await;
+        west.resume().await;
+    } else {
+        west.nodes().for_each(|node| west.set_reachable(node, east, false));
+        event.await;
+        west.nodes().for_each(|node| west.set_reachable(node, east, true));
+    }
 }

@@ -1,34 +1,54 @@
-//! Two clusters on one network, and the way of a request to the right node of one of them.
+//! One of the clusters on a network, and the way of a request to its right node.
+//!
+//! Its clients are not tasks, but parts of a *story*: a future that is polled between the steps of the machines. So
+//! they can also kill nodes and look at disks.
 
+mod audit;
 pub(crate) mod operator;
 pub(crate) mod records;
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::panic::Location;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use dohle_bucket::simulated::SimulatedBucket;
+use dohle_model::Uuid;
 use dohle_protocol::messages::metadata_response::MetadataResponsePartition;
 use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use tokio::select;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cases::Cases;
 use crate::client::Client;
 use crate::finding::{Role, error};
+use crate::history::History;
+use crate::model::Model;
+use crate::objects::Objects;
+use crate::stage::BUCKET_PROPERTIES;
 use crate::transactional::START_MS;
 use crate::world::{Cluster, address_of, connect, controller_address};
 
 pub(crate) const STEP: Duration = Duration::from_millis(25);
 const ROUND_TRIP: Duration = Duration::from_millis(150);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than any fault lasts.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Enough for several operations of a bucket that stall one after the other.
+const PATIENCE: Duration = Duration::from_mins(4);
+const STORY_MAX: Duration = Duration::from_mins(15);
+/// Each cluster has so many numbers for its machines.
+const MACHINES: u8 = 10;
 /// Idle nodes have little to do, and failures are noticed soon, so that a seed is cheap.
 const PROPERTIES: &str = "\
     controller.listener.names=CONTROLLER\nlog.dirs=/data\noffsets.topic.num.partitions=1\n\
@@ -45,7 +65,7 @@ pub(crate) type Partition = (&'static str, i32);
 /// A node that cannot be found or does not answer counts as `REQUEST_TIMED_OUT`.
 pub(crate) type Answer<T> = Result<T, ErrorCode>;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// Each is a broker, and has a replica of every partition.
     pub(crate) nodes: u8,
@@ -57,44 +77,91 @@ pub(crate) struct Layout {
 pub(crate) const ONE: Layout = Layout { nodes: 1, controllers: 1, properties: "" };
 pub(crate) const THREE: Layout = Layout { nodes: 3, ..ONE };
 
-/// One of the clusters. Both number their nodes from 1 on, so a *machine* has another number than its node.
+/// All clusters number their nodes from 1 on, so a *machine* has the number of its node only in the first one.
 pub(crate) struct Site<'a> {
     world: &'a RefCell<Cluster>,
     pub(crate) index: u8,
     pub(crate) layout: Layout,
+    /// Those of its bucket, if it has one.
+    pub(crate) objects: Option<Rc<Objects>>,
+    history: RefCell<Arc<History>>,
+    cases: RefCell<Cases>,
     randomness: SeededRandomness,
+    serial: Cell<u64>,
     idle: RefCell<BTreeMap<u8, Vec<Client>>>,
     /// The node that has last answered in each role.
     roles: RefCell<BTreeMap<String, u8>>,
 }
 
-/// Runs two clusters until `story` ends. That is polled once in each step, and may act on the machines meanwhile.
-pub(crate) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T) -> T {
-    let world = RefCell::new(Cluster::with_controllers(seed, 0, 0, ""));
-    let [east, west] = start(&world, seed, layouts);
-    let (clients, mut story) = (world.borrow().runtime_of_clients(), story(&east, &west).boxed_local());
-    let _entered = clients.enter();
-    loop {
-        if let Some(result) = story.as_mut().now_or_never() {
-            return result;
-        }
-        world.borrow_mut().run_for(STEP);
-        assert!(world.borrow().time() < 5 * PATIENCE, "the story does not end");
+/// Whether a machine belongs to the first cluster.
+pub(crate) fn is_in_main(machine: u8) -> bool {
+    machine < MACHINES
+}
+
+struct Alarm(AtomicBool);
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
-fn start(world: &RefCell<Cluster>, seed: u64, layouts: [Layout; 2]) -> [Site<'_>; 2] {
-    let sites = [0, 1].map(|index| Site::format(world, seed, index, layouts[usize::from(index)]));
-    let ([east, west], mut world) = (sites.each_ref().map(Site::machines), world.borrow_mut());
-    for (one, other) in east.iter().flat_map(|one| west.iter().map(|other| (address_of(*one), address_of(*other)))) {
-        world.network.set_delay(one, other, ROUND_TRIP / 2);
-        world.network.set_delay(other, one, ROUND_TRIP / 2);
+/// Lets time pass until a story ends.
+pub(crate) fn play<T>(world: &RefCell<Cluster>, story: impl Future<Output = T>) -> T {
+    let (clients, mut story) = (world.borrow().runtime_of_clients(), story.boxed_local());
+    let _entered = clients.enter();
+    let alarm = Arc::new(Alarm(AtomicBool::new(true)));
+    let waker = Waker::from(Arc::clone(&alarm));
+    let deadline = world.borrow().time() + STORY_MAX;
+    loop {
+        if alarm.0.swap(false, Ordering::Relaxed)
+            && let Poll::Ready(result) = story.as_mut().poll(&mut Context::from_waker(&waker))
+        {
+            return result;
+        }
+        world.borrow_mut().step();
+        assert!(world.borrow().time() < deadline, "the story does not end");
     }
-    world.set_step(STEP);
+}
+
+fn empty_world(seed: u64, step: Duration) -> RefCell<Cluster> {
+    let mut world = Cluster::with_controllers(seed, 0, 0, "");
+    world.set_step(step);
     // This sets the network's clock for the clients.
     world.spawn(async {});
-    world.start(&[east, west].concat());
-    sites
+    RefCell::new(world)
+}
+
+/// Runs two clusters until a story ends.
+pub(crate) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOnce(&Site<'_>, &Site<'_>) -> T) -> T {
+    let world = empty_world(seed, STEP);
+    let [east, west] = [0, 1].map(|index| {
+        let layout = layouts[usize::from(index)];
+        let has_bucket = layout.properties.contains("remote.log.storage.system.enable");
+        let objects = has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(seed))));
+        let site = Site::new(&world, seed, index, layout, objects);
+        site.format();
+        site
+    });
+    east.set_distance(&west);
+    world.borrow_mut().start(&[east.machines(), west.machines()].concat());
+    play(&world, story(&east, &west))
+}
+
+/// Runs one cluster until a story ends, and watches its bucket.
+pub(crate) fn simulate_with_bucket<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce(&Site<'_>) -> T) -> T {
+    let world = empty_world(seed, Duration::from_millis(10));
+    let site = Site::new(&world, seed, 0, layout, Some(Rc::new(Objects::new(&SimulatedBucket::new(seed)))));
+    site.format();
+    site.machines().into_iter().for_each(|machine| site.world().reconfigure(machine, BUCKET_PROPERTIES));
+    site.world().start(&site.machines());
+    play(&world, async {
+        select! {
+            biased;
+            never = site.objects().watch() => match never {},
+            result = story(&site) => result,
+        }
+    })
 }
 
 /// Repeats an attempt, with growing pauses, until it succeeds. Panics with its last error if that takes too long.
@@ -131,14 +198,35 @@ pub(crate) fn succeeded(code: i16) -> Answer<()> {
 }
 
 impl<'a> Site<'a> {
-    fn format(world: &'a RefCell<Cluster>, seed: u64, index: u8, layout: Layout) -> Self {
-        let randomness = SeededRandomness::new(seed ^ (0x51 << index));
-        let site = Self { world, index, layout, randomness, idle: RefCell::default(), roles: RefCell::default() };
-        let (Layout { nodes, controllers, properties }, bucket) = (layout, SimulatedBucket::new(seed));
-        let controller = |node| format!("{}:9093", controller_address(site.machine(node)));
+    /// A cluster whose machines exist already, or are going to be [formatted](Self::format).
+    pub(crate) fn new(
+        world: &'a RefCell<Cluster>,
+        seed: u64,
+        index: u8,
+        layout: Layout,
+        objects: Option<Rc<Objects>>,
+    ) -> Self {
+        Self {
+            world,
+            index,
+            layout,
+            objects,
+            history: RefCell::default(),
+            cases: RefCell::default(),
+            randomness: SeededRandomness::new(seed ^ (0x51 << index)),
+            serial: Cell::default(),
+            idle: RefCell::default(),
+            roles: RefCell::default(),
+        }
+    }
+
+    /// Adds its machines.
+    pub(crate) fn format(&self) {
+        let Layout { nodes, controllers, properties } = self.layout;
+        let controller = |node| format!("{}:9093", controller_address(self.machine(node)));
         let voters = (1..=controllers).map(|node| format!("{node}@{}", controller(node))).collect::<Vec<_>>().join(",");
-        for node in site.nodes() {
-            let (mut roles, mut listeners) = ("broker", format!("PLAINTEXT://{}", site.address(node)));
+        for node in self.nodes() {
+            let (mut roles, mut listeners) = ("broker", format!("PLAINTEXT://{}", self.address(node)));
             if node <= controllers {
                 (roles, listeners) = ("broker,controller", format!("{listeners},CONTROLLER://{}", controller(node)));
             }
@@ -148,33 +236,106 @@ impl<'a> Site<'a> {
                  transaction.state.log.replication.factor={nodes}\n\
                  share.coordinator.state.topic.replication.factor={nodes}\n{PROPERTIES}{properties}"
             );
-            site.world().add_machine(site.machine(node), all, &site.cluster_id());
-            if properties.contains("remote.log.storage.system.enable") {
-                site.world().set_bucket(site.machine(node), &bucket);
+            self.world().add_machine(self.machine(node), all, &self.cluster_id());
+            if let Some(objects) = &self.objects {
+                self.world().set_bucket(self.machine(node), &objects.bucket);
             }
         }
-        site
     }
 
-    /// The machines of both clusters.
+    /// Puts it far from another cluster.
+    pub(crate) fn set_distance(&self, other: &Site<'_>) {
+        let network = Arc::clone(&self.world().network);
+        for near in self.machines().into_iter().map(address_of) {
+            for far in other.machines().into_iter().map(address_of) {
+                network.set_delay(near, far, ROUND_TRIP / 2);
+                network.set_delay(far, near, ROUND_TRIP / 2);
+            }
+        }
+    }
+
+    pub(crate) fn history(&self) -> Arc<History> {
+        Arc::clone(&self.history.borrow())
+    }
+
+    pub(crate) fn set_history(&self, history: Arc<History>) {
+        self.history.replace(history);
+    }
+
+    /// Uses the model of a partition at the present time.
+    pub(crate) fn model<T>(&self, partition: Partition, act: impl FnOnce(&mut Model) -> T) -> T {
+        let now_ms = self.now_ms();
+        self.history().model(partition, |model| {
+            model.now_ms = now_ms;
+            act(model)
+        })
+    }
+
+    pub(crate) fn objects(&self) -> &Objects {
+        self.objects.as_ref().expect("the cluster has a bucket")
+    }
+
+    pub(crate) fn count(&self, case: &'static str, count: impl TryInto<u64>) {
+        *self.cases.borrow_mut().entry(case).or_default() += count.try_into().ok().unwrap();
+    }
+
+    pub(crate) fn cases(&self) -> Cases {
+        self.cases.borrow().clone()
+    }
+
+    /// Five digits that no cluster has used yet.
+    pub(crate) fn serial(&self) -> String {
+        format!("{}{:04}", self.index, self.serial.replace(self.serial.get() + 1))
+    }
+
+    pub(crate) fn below(&self, bound: u64) -> u64 {
+        self.randomness.below(bound)
+    }
+
+    pub(crate) fn one_in(&self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub(crate) fn pick<T: Clone>(&self, choices: &[T]) -> T {
+        choices[usize::try_from(self.below(choices.len() as u64)).unwrap()].clone()
+    }
+
+    pub(crate) async fn pause(&self, max_ms: u64) {
+        sleep(STEP + Duration::from_millis(self.below(max_ms))).await;
+    }
+
+    /// What [`play`] needs.
+    pub(crate) fn machinery(&self) -> &'a RefCell<Cluster> {
+        self.world
+    }
+
+    /// The machines of all clusters.
     pub(crate) fn world(&self) -> RefMut<'a, Cluster> {
         self.world.borrow_mut()
     }
 
     pub(crate) fn cluster_id(&self) -> String {
-        format!("simulated-cluster-000{}", self.index)
+        format!("simulated-cluster-000{}", self.index + 1)
     }
 
     pub(crate) fn nodes(&self) -> RangeInclusive<u8> {
         1..=self.layout.nodes
     }
 
+    /// Prefers one with a process, as clients do after their first attempts.
     pub(crate) fn any_node(&self) -> u8 {
-        1 + u8::try_from(self.randomness.below(self.layout.nodes.into())).unwrap()
+        let alive: Vec<u8> = self.nodes().filter(|node| self.world().is_alive(self.machine(*node))).collect();
+        if alive.is_empty() { 1 } else { self.pick(&alive) }
+    }
+
+    pub(crate) fn shuffled_nodes(&self) -> Vec<u8> {
+        let mut nodes: Vec<u8> = self.nodes().collect();
+        nodes.sort_by_cached_key(|_| self.below(1000));
+        nodes
     }
 
     pub(crate) fn machine(&self, node: u8) -> u8 {
-        10 * self.index + node
+        MACHINES * self.index + node
     }
 
     pub(crate) fn machines(&self) -> Vec<u8> {
@@ -197,6 +358,11 @@ impl<'a> Site<'a> {
     pub(crate) async fn start(&self, node: u8) {
         self.world().begin(self.machine(node));
         wait_for(async || self.world().is_running(self.machine(node)), |is_running| *is_running).await;
+    }
+
+    pub(crate) async fn start_all(&self) {
+        self.machines().into_iter().for_each(|machine| self.world().begin(machine));
+        self.wait_until_running().await;
     }
 
     /// Cuts or restores the links between one of its nodes and all those of the other cluster.
@@ -238,7 +404,7 @@ impl<'a> Site<'a> {
 
     /// Waits for longer than any fault lasts, because a request that is given up may overtake the next one.
     pub(crate) async fn call<Q: Request>(&self, node: u8, version: i16, request: &Q) -> Answer<Q::Response> {
-        self.ask_node(node, PATIENCE / 3, async |client| client.call(Q::KEY, version, request).await).await
+        self.ask_node(node, CALL_TIMEOUT, async |client| client.call(Q::KEY, version, request).await).await
     }
 
     /// Sends a request to random nodes until one answers.
@@ -250,6 +416,15 @@ impl<'a> Site<'a> {
         let topics = self.ask_any(async |client| client.metadata().await).await?.topics.into_iter();
         let mut partitions = topics.filter(|it| it.name.as_deref() == Some(topic)).flat_map(|it| it.partitions);
         partitions.find(|it| it.partition_index == index).ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+
+    pub(crate) async fn topic_id(&self, name: &str) -> Uuid {
+        until(async || {
+            let topics = self.ask_any(async |client| client.metadata().await).await?.topics;
+            let found = topics.into_iter().find(|topic| topic.name.as_deref() == Some(name));
+            found.map(|topic| topic.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)
+        })
+        .await
     }
 
     async fn find(&self, role: Role<'_>) -> Answer<u8> {
@@ -272,8 +447,17 @@ impl<'a> Site<'a> {
         role: Role<'_>,
         request: impl AsyncFnOnce(&mut Client) -> io::Result<Result<T, i16>>,
     ) -> Answer<T> {
+        self.ask_within(role, REQUEST_TIMEOUT, request).await
+    }
+
+    async fn ask_within<T>(
+        &self,
+        role: Role<'_>,
+        limit: Duration,
+        request: impl AsyncFnOnce(&mut Client) -> io::Result<Result<T, i16>>,
+    ) -> Answer<T> {
         let node = self.find(role).boxed_local().await?;
-        let answer = self.ask_node(node, REQUEST_TIMEOUT, request).await.and_then(|answer| answer.map_err(error));
+        let answer = self.ask_node(node, limit, request).await.and_then(|answer| answer.map_err(error));
         match answer {
             Ok(_) => self.roles.borrow_mut().insert(format!("{role:?}"), node),
             Err(_) => self.roles.borrow_mut().remove(&format!("{role:?}")),

@@ -1,6 +1,7 @@
 //! What an operator does with a cluster and its mirror. Each operation is repeated until it has taken effect.
 
 use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::check_mirror_request::CheckedConfig;
 use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -43,7 +44,9 @@ impl Site<'_> {
     pub(crate) async fn create_topic(&self, name: &str, partitions: i32, settings: Settings<'_>) {
         let create =
             async || self.ask_any(async |it| it.try_to_create_topic(name, partitions, -1, settings).await).await;
-        wait_for(create, |answer| matches!(answer, Ok((0, _)))).await.unwrap();
+        // An earlier attempt may have lost its response.
+        let exists = |code: i16| code == 0 || code == ErrorCode::TopicAlreadyExists.code();
+        wait_for(create, |answer| answer.as_ref().is_ok_and(|(code, _)| exists(*code))).await.unwrap();
     }
 
     pub(crate) async fn delete_topic(&self, name: &str) {
@@ -61,7 +64,7 @@ impl Site<'_> {
     pub(crate) async fn configure(&self, topic: &str, settings: Settings<'_>) {
         for (name, value) in settings {
             let set = async || self.ask_any(async |client| client.set_config(2, topic, name, value).await).await;
-            assert_eq!(until(set).await, None);
+            wait_for(set, |answer| *answer == Ok(None)).await.unwrap();
         }
     }
 
@@ -126,7 +129,7 @@ impl Site<'_> {
         self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, &settings)).await;
     }
 
-    pub(crate) async fn pause(&self) {
+    pub(crate) async fn pause_mirror(&self) {
         self.change_to(MirrorState::Paused, &request(MirrorOperation::Pause)).await;
     }
 

@@ -4,24 +4,28 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use dohle_protocol::ApiKey;
 use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use dohle_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use dohle_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    OffsetCommitRequest, OffsetCommitResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 use dohle_protocol::record_batch::{BatchBuilder, BatchHeader, crc_is_right, records};
+use dohle_protocol::{ApiKey, ErrorCode};
 use dohle_seams::{Disk, OpenMode};
 
-use super::{Answer, Partition, Site, until, wait_for};
-use crate::client::next_batch;
+use super::{Answer, CALL_TIMEOUT, Partition, REQUEST_TIMEOUT, Site, until, wait_for};
+use crate::client::{Client, next_batch};
 use crate::finding::Role;
 use crate::transactional::{Producer, Versions};
 
+/// The timestamps of ListOffsets.
+pub(crate) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +35,22 @@ pub(crate) enum Content {
     Abort,
     Commit,
     Reset,
+}
+
+impl Content {
+    /// A record in the form of [`Site::send`].
+    pub(crate) fn of(record: &str) -> Self {
+        let (key, value) = key_and_value(record);
+        Self::Data(key, value)
+    }
+
+    pub(crate) fn keyless(value: &str) -> Self {
+        Self::Data(String::new(), Some(value.to_owned()))
+    }
+
+    pub(crate) fn value(&self) -> Option<&str> {
+        if let Self::Data(_, value) = self { value.as_deref() } else { None }
+    }
 }
 
 /// A record, with those fields of its batch that compaction keeps.
@@ -46,7 +66,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn value(&self) -> Option<&str> {
-        if let Content::Data(_, value) = &self.content { value.as_deref() } else { None }
+        self.content.value()
     }
 }
 
@@ -177,16 +197,64 @@ impl Site<'_> {
         until(async || self.ask(role, async |client| client.stable_offset(group, topic, index).await).await).await
     }
 
-    pub(crate) async fn log_start(&self, (topic, partition_index): Partition) -> Answer<i64> {
-        let partitions = vec![ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp: EARLIEST }];
+    pub(crate) async fn log_start(&self, partition: Partition) -> Answer<i64> {
+        self.list_offset(partition, EARLIEST).await
+    }
+
+    pub(crate) async fn list_offset(&self, (topic, partition_index): Partition, timestamp: i64) -> Answer<i64> {
+        let partitions = vec![ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp }];
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         self.ask(Role::Leader(topic, partition_index), async |client| {
             let response: ListOffsetsResponse = client.call(ApiKey::ListOffsets, 7, &request).await?;
             let answer = &response.topics[0].partitions[0];
+            assert_ne!(answer.error_code, ErrorCode::CorruptMessage.code(), "{topic} at {timestamp}");
             unless_failed(answer.error_code, answer.offset)
         })
         .await
+    }
+
+    /// The offset at which the leader has begun to append, after a leader epoch.
+    pub(crate) async fn end_of_epoch(&self, (topic, partition): Partition, leader_epoch: i32) -> i64 {
+        let partitions = vec![OffsetForLeaderPartition { partition, current_leader_epoch: -1, leader_epoch }];
+        let topics = vec![OffsetForLeaderTopic { topic: topic.to_owned(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let ask = async || {
+            self.ask(Role::Leader(topic, partition), async |client| {
+                let response: OffsetForLeaderEpochResponse =
+                    client.call(ApiKey::OffsetForLeaderEpoch, 4, &request).await?;
+                let answer = &response.topics[0].partitions[0];
+                unless_failed(answer.error_code, answer.end_offset)
+            })
+            .await
+        };
+        wait_for(ask, |end| end.is_ok_and(|end| end >= 0)).await.unwrap()
+    }
+
+    /// Fetches once from any replica that knows the leader epoch.
+    pub(crate) async fn fetch(
+        &self,
+        node: u8,
+        current_leader_epoch: i32,
+        (topic, partition): Partition,
+        fetch_offset: i64,
+        only_committed: bool,
+    ) -> Answer<PartitionData> {
+        let asked = FetchPartition { partition, current_leader_epoch, fetch_offset, ..Default::default() };
+        // Some responses end within a segment, and within a batch.
+        let partition_max_bytes = if fetch_offset % 5 == 4 { 200 } else { 4096 };
+        let partitions = vec![FetchPartition { partition_max_bytes, ..asked }];
+        let request = FetchRequest {
+            replica_id: -1,
+            max_bytes: 4096,
+            isolation_level: only_committed.into(),
+            session_epoch: -1,
+            topics: vec![FetchTopic { topic: topic.to_owned(), partitions, ..Default::default() }],
+            ..FetchRequest::default()
+        };
+        let fetch = async |client: &mut Client| client.call(ApiKey::Fetch, 12, &request).await;
+        let mut response: FetchResponse = self.ask_node(node, REQUEST_TIMEOUT, fetch).await?;
+        Ok(response.responses.remove(0).partitions.remove(0))
     }
 
     /// Reads up to the high watermark.
@@ -219,7 +287,9 @@ impl Site<'_> {
     pub(crate) async fn read_committed(&self, (topic, index): Partition, end: i64) -> Vec<String> {
         let read = async || {
             let start = self.log_start((topic, index)).await?;
-            self.ask(Role::Leader(topic, index), async |client| client.read_committed(topic, index, start).await).await
+            // It fetches each remote segment in turn.
+            let read_all = async |client: &mut Client| client.read_committed(topic, index, start).await;
+            self.ask_within(Role::Leader(topic, index), CALL_TIMEOUT, read_all).await
         };
         wait_for(read, |it| it.as_ref().is_ok_and(|it| it.last_stable_offset >= end)).await.unwrap().values
     }
@@ -230,9 +300,14 @@ impl Site<'_> {
         files.iter().filter(|file| file.name.ends_with(".log")).map(|file| folder.join(&file.name)).collect()
     }
 
-    /// The base offset of the first segment on the disk of a node, or 0.
+    /// The base offsets of the segments on the disk of a node, in ascending order.
+    pub(crate) fn segment_offsets(&self, node: u8, partition: Partition) -> Vec<i64> {
+        self.segments(node, partition).iter().filter_map(|path| path.file_stem()?.to_str()?.parse().ok()).collect()
+    }
+
+    /// The first of them, or 0.
     pub(crate) fn first_segment(&self, node: u8, partition: Partition) -> i64 {
-        self.segments(node, partition).first().and_then(|path| path.file_stem()?.to_str()?.parse().ok()).unwrap_or(0)
+        self.segment_offsets(node, partition).first().copied().unwrap_or(0)
     }
 
     /// What the disk of a node has from an offset on.
@@ -273,7 +348,7 @@ impl Site<'_> {
     }
 }
 
-pub(crate) fn key_and_value(record: &str) -> (String, Option<String>) {
+fn key_and_value(record: &str) -> (String, Option<String>) {
     let (key, value) = record.split_once('=').unwrap_or((record, record));
     (key.to_owned(), (!value.is_empty()).then(|| value.to_owned()))
 }

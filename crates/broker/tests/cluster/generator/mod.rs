@@ -1,5 +1,7 @@
 //! Generates a random [`Scenario`] from a seed.
 
+mod options;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 
 use crate::faults::Fault;
+use crate::interventions::Intervention;
 use crate::ledger::LEDGER;
 use crate::name_server::{Elsewhere, NameFault};
 use crate::scenario::{Clients, Planned, Scenario, Values};
@@ -116,6 +119,14 @@ struct Generator {
 }
 
 impl Generator {
+    fn new(seed: u64) -> Self {
+        let mut generator = Self { randomness: SeededRandomness::new(seed), nodes: 3, controllers: 1 };
+        generator.nodes = generator.one_of(&[3, 4]);
+        // Half of the clusters have a single controller, which the faults also strike.
+        generator.controllers = generator.one_of(&[1, 3]);
+        generator
+    }
+
     fn below(&self, bound: u64) -> u64 {
         self.randomness.below(bound)
     }
@@ -260,7 +271,11 @@ impl Generator {
 }
 
 fn settled(fault: &Fault) -> Duration {
-    if matches!(fault, Fault::Restore(_)) { RESTORED } else { Duration::ZERO }
+    match fault {
+        Fault::Restore(_) => RESTORED,
+        Fault::Intervention(Intervention::Crash(..) | Intervention::EndTiering) => Duration::from_secs(2),
+        _ => Duration::ZERO,
+    }
 }
 
 /// Whether a fault can happen beside the others.
@@ -292,12 +307,66 @@ fn timeouts() -> Values {
     TIMEOUTS.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// The scenario of a seed. It may be another one after any change to this file.
+/// The scenario of a seed. It may be another one after any change to the generator.
 pub(crate) fn scenario(seed: u64) -> Scenario {
-    let mut generator = Generator { randomness: SeededRandomness::new(seed), nodes: 3, controllers: 1 };
-    generator.nodes = generator.one_of(&[3, 4]);
-    // Half of the clusters have a single controller, which the faults also strike.
-    generator.controllers = generator.one_of(&[1, 3]);
+    let generator = Generator::new(seed);
+    let mut scenario = crowded_scenario(&generator, seed);
+    // A lone fault has to stay alone.
+    if scenario.gap_max.is_some() {
+        return scenario;
+    }
+    if generator.below(3) > 0 {
+        generator.add_archive(&mut scenario);
+        if generator.below(4) > 0 {
+            generator.add_bucket(&mut scenario);
+        }
+    }
+    if generator.below(5) < 2 {
+        generator.add_mirror(&mut scenario);
+        generator.add_mirror_acts(&mut scenario, generator.below(4));
+    }
+    if scenario.acts.is_empty() {
+        generator.add_disasters(&mut scenario);
+    }
+    scenario
+}
+
+/// A scenario with a bucket and only the clients of the archive, which is cheap.
+pub(crate) fn tiering_scenario(seed: u64) -> Scenario {
+    let generator = Generator::new(seed);
+    let mut scenario = deserted_scenario(&generator, seed);
+    generator.add_archive(&mut scenario);
+    generator.add_bucket(&mut scenario);
+    generator.add_disasters(&mut scenario);
+    scenario
+}
+
+/// A scenario with a mirror and only the clients that move with it, which is cheap.
+pub(crate) fn mirroring_scenario(seed: u64) -> Scenario {
+    let generator = Generator::new(seed);
+    let mut scenario = deserted_scenario(&generator, seed);
+    generator.add_mirror(&mut scenario);
+    generator.add_mirror_acts(&mut scenario, seed % 4);
+    scenario
+}
+
+/// A cluster with faults, but without clients.
+fn deserted_scenario(generator: &Generator, seed: u64) -> Scenario {
+    let mut properties = timeouts();
+    properties.insert("log.cleaner.backoff.ms".to_owned(), "1500".to_owned());
+    Scenario {
+        nodes: generator.nodes,
+        controllers: generator.controllers,
+        randomness: seed,
+        clients: BTreeSet::new(),
+        properties,
+        faults: generator.faults(|fault| !matches!(fault, Fault::Restore(_))),
+        ..Scenario::default()
+    }
+}
+
+/// A cluster with random settings, faults, and the clients of the crowd.
+fn crowded_scenario(generator: &Generator, seed: u64) -> Scenario {
     let mut properties = timeouts();
     properties.extend(generator.settings(PROPERTIES, 4));
     let mut topics: BTreeMap<_, _> =
@@ -373,5 +442,6 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         topics,
         faults,
         gap_max: (is_alone && !may_wait).then_some(GAP_MAX),
+        ..Scenario::default()
     }
 }

@@ -90,7 +90,7 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
             west.place(EVENTS, &[1, 2]).await;
             west.wait_for_copy(east, EVENTS).await;
             west.kill(2);
-            west.pause().await;
+            west.pause_mirror().await;
             east.write(EVENTS, &["a="]).await;
             compact_away(east, &Content::Data("a".to_owned(), None)).await;
             west.resume().await;
@@ -98,7 +98,7 @@ fn replica_that_returns_during_a_new_copy_drops_the_deleted_key() {
             east.configure(TOPIC, &[("delete.retention.ms", "3600000")]).await;
             west.try_to(MirrorOperation::Recover).await.unwrap();
             wait_for(async || west.stored(1, EVENTS, 0), |log| log.values().first() == Some(&"b")).await;
-            west.pause().await;
+            west.pause_mirror().await;
             west.start(2).await;
             west.place(EVENTS, &replicas).await;
             assert!(west.read(EVENTS).await.end <= 6, "the copy has yet to reach the place of the tombstone");

@@ -148,7 +148,7 @@ fn running_or_paused_mirror_refuses_changes() {
             assert_eq!(answers, [Err(ErrorCode::PolicyViolation); 4]);
             // The abort has to end without a marker in the log.
             west.transactional_producer("writer", versions).await;
-            west.pause().await;
+            west.pause_mirror().await;
         }
         assert_eq!(west.read(EVENTS).await, east.read(EVENTS).await);
         assert!(west.try_to(MirrorOperation::Delete).await.is_err());
