@@ -176,6 +176,20 @@ impl LogLoader<'_> {
             self.has_start_file = self.has_start_file || rebuild_start(self.folder, first.base_offset())?;
         }
         let checkpoint = self.options.log_start_offset;
+        if self.options.clean_shutdown
+            && let Some(log_end_offset) = segments.last().map(|last| last.next_offset())
+            && log_end_offset == self.options.recovery_point
+            && log_end_offset < checkpoint
+        {
+            // No record has been lost, so the log has never reached that offset.
+            tracing::warn!(
+                topic_partition = %self.options.topic_partition,
+                %checkpoint,
+                %log_end_offset,
+                "ignored a damaged log start offset; records that were deleted on request may be readable again"
+            );
+            return if self.has_start_file { read_start(self.folder) } else { Ok(Offset(0)) };
+        }
         if !self.has_start_file {
             return Ok(checkpoint);
         }

@@ -108,6 +108,21 @@ fn log_may_start_within_a_batch() {
 }
 
 #[test]
+fn start_beyond_the_end_empties_a_log_only_if_it_may_have_lost_records() {
+    for (clean_shutdown, recovery_point, expected) in [(true, 30, 0..30), (true, 80, 75..75), (false, 30, 75..75)] {
+        let disk = disk(1);
+        let mut log = open(&disk);
+        fill(&mut log, 10);
+        log.close().unwrap();
+        drop(log);
+        let (recovery_point, log_start_offset) = (Offset(recovery_point), Offset(75));
+        let options = OpenOptions { clean_shutdown, recovery_point, log_start_offset, ..options(&disk, config()) };
+        let log = PartitionLog::open(options).unwrap();
+        assert_eq!(log.reader().log_start_offset().0..log.reader().log_end_offset().0, expected);
+    }
+}
+
+#[test]
 fn flush_does_not_cover_records_appended_after_a_truncation() {
     let disk = disk(1);
     let mut log = open(&disk);

@@ -73,8 +73,10 @@ impl<'a> Remover<'a> {
                 self.truncate(log, end)?;
                 if end < reader.local_log_start_offset() {
                     // The leader's log ends before the first segment of this one, as after the election of an empty
-                    // replica. A tiered log must not move its start past the remote records.
-                    self.restart(log, end.min(reader.log_start_offset()))?;
+                    // replica. Continuing at `end` would admit this replica to the ISR without the leader's records.
+                    self.restart(log, Offset(0))?;
+                    let topic_partition = self.partition.topic_partition();
+                    tracing::info!(%topic_partition, %end, "the leader's log ends before this one begins; copying all of it");
                 }
             }
             Removal::MirrorTruncation { end } => self.truncate(log, end)?,

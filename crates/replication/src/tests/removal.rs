@@ -113,6 +113,15 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
     }
 }
 
+/// Otherwise it would join the ISR at once, without any of the leader's records.
+#[tokio::test(start_paused = true)]
+async fn follower_that_begins_behind_the_end_of_its_leader_copies_everything() {
+    let fixture = follower().await;
+    fixture.partition.restart_as_follower(LeaderEpoch(2), Offset(1000)).unwrap();
+    fixture.partition.truncate_as_follower(LeaderEpoch(2), || Offset(30)).unwrap();
+    assert_eq!(end(&fixture.partition), Offset(0));
+}
+
 #[tokio::test(start_paused = true)]
 async fn records_beyond_those_in_the_bucket_are_set_aside() {
     for (offset, is_kept) in [(10, false), (6, true)] {
