@@ -527,3 +527,78 @@ tests:
           - exp_labels: { job: kafka, instance: a }
             exp_annotations:
               summary: "a is close to its limit of open files and connections"
+
+  - name: RecordsLost
+    interval: 1m
+    input_series:
+      - series: dohle_lost_offsets{job="kafka",instance="a"}
+        values: 0 7 0
+    alert_rule_test:
+      - { alertname: RecordsLost, eval_time: 0m }
+      - { alertname: RecordsLost, eval_time: 2m }
+      - alertname: RecordsLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a lacks the records of 7 offsets, and no replica has them: see dohle status"
+
+  - name: ReplicasDamaged
+    interval: 1m
+    input_series:
+      - series: dohle_damaged_replicas{job="kafka",instance="a"}
+        values: 0 2x16 0
+    alert_rule_test:
+      - { alertname: ReplicasDamaged, eval_time: 10m }
+      - { alertname: ReplicasDamaged, eval_time: 18m }
+      - alertname: ReplicasDamaged
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a has 2 damaged replicas that are not repaired: see dohle status"
+
+  - name: SegmentsRepaired
+    interval: 1m
+    input_series:
+      - series: dohle_repaired_segments_total{job="kafka",instance="a"}
+        values: 0 0 1x70
+    alert_rule_test:
+      - { alertname: SegmentsRepaired, eval_time: 1m }
+      - { alertname: SegmentsRepaired, eval_time: 70m }
+      - alertname: SegmentsRepaired
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a has repaired damaged segments: check its disks"
+
+  - name: SegmentsNotChecked
+    interval: 1m
+    input_series:
+      - series: dohle_log_directory_check_age_seconds{job="kafka",instance="a",logDirectory="/data"}
+        values: 86400 1300000 0
+    alert_rule_test:
+      - { alertname: SegmentsNotChecked, eval_time: 0m }
+      - { alertname: SegmentsNotChecked, eval_time: 2m }
+      - alertname: SegmentsNotChecked
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a, logDirectory: /data }
+            exp_annotations:
+              summary: "a has not verified all of /data for two weeks"
+
+  - name: ClockAhead
+    interval: 1m
+    input_series:
+      - series: dohle_clock_ahead_seconds{job="kafka",instance="a"}
+        values: 0 900x6 0
+    alert_rule_test:
+      - { alertname: ClockAhead, eval_time: 3m }
+      - { alertname: ClockAhead, eval_time: 8m }
+      - alertname: ClockAhead
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: kafka, instance: a }
+            exp_annotations:
+              summary: "a deletes nothing by time: its clock is far ahead of most other brokers'"

@@ -229,6 +229,7 @@ const GATES: [(&str, &[&str]); 2] = [
             "log.restart_after(",
             "log.replace_with(",
             "log.replace_segments(",
+            "log.replace_damaged(",
             ".set_aside(",
             ".remove_leftovers(",
             ".remove_directory_all(",

@@ -261,6 +261,17 @@ metrics! {
         "1 if the disk of a log directory is almost full, so that records of producers are refused.";
     DIRECTORY_TRUNCATED = Gauge "dohle_log_directory_truncated_bytes" ["logDirectory"],
         "The size of the [truncated records](disaster-recovery.md#truncated-records) that a log directory keeps, in bytes.";
+    DIRECTORY_CHECK_AGE = Gauge "dohle_log_directory_check_age_seconds" ["logDirectory"],
+        "The time since the [background check](damaged-records.md) has last read all segments of a log directory. Missing \
+         until its first pass has ended.";
+    DAMAGED_REPLICAS = Gauge "dohle_damaged_replicas" [],
+        "The replicas on this broker that lack [records which they have had](damaged-records.md).";
+    LOST_OFFSETS = Gauge "dohle_lost_offsets" [],
+        "The offsets of these records that no replica can provide, until an operator accepts their loss.";
+    REPAIRED_SEGMENTS = Counter "dohle_repaired_segments_total" [],
+        "The damaged segments that this broker has replaced.";
+    CLOCK_LEAD = Gauge "dohle_clock_ahead_seconds" [],
+        "By how much this broker's clock is ahead of most other brokers', if that keeps it from deleting by time. Otherwise 0.";
     MEMORY_BUDGET_USE = Gauge "dohle_memory_budget_used_ratio" ["budget"],
         "The used share of a [memory budget](memory-limit.md#what-a-node-stores): `partitions`, `coordinators` or `producers`. \
          Refusals begin at 1. Only on a broker with a memory limit.";

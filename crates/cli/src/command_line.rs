@@ -65,6 +65,10 @@ pub(crate) enum RecoverCommand {
     Stopped(dohle_storage::RecoverCommand),
     /// List the partitions that brokers have and the rebuilt metadata lacks, or make a topic of them
     Topics(dohle_tools::StrayTopicOptions),
+    /// Have the running brokers verify all records of a topic now, and repair what they can
+    Check(dohle_tools::CheckOptions),
+    /// Give up damaged records that no replica can provide, so that consumers pass over them
+    AcceptLoss(dohle_tools::AcceptLossOptions),
 }
 
 const RECOVER_HELP: &str = "\

@@ -1,7 +1,8 @@
 //! AssignReplicasToDirs: a broker reports which of its log directories holds each replica (KIP-858).
 //!
 //! The controller needs this to replace the leaders in a log directory that fails, and to recognize a broker that
-//! returns without the disk of a replica. Such a broker reports [`DirectoryId::LOST`] before the new directory.
+//! returns without the disk of a replica. Such a broker reports [`DirectoryId::LOST`] before the new directory. It
+//! does the same for a replica that has only lost the end of its log, and then adds Dohle's field `HasLostEnd`.
 
 use dohle_metadata::BrokerImage;
 use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicId};
@@ -33,7 +34,8 @@ pub(crate) fn assign_replicas_to_dirs(
         let mut topics = Vec::with_capacity(directory.topics.len());
         for topic in &directory.topics {
             let mut assign = |index: i32| {
-                let assigned = assign_one(context, broker, DirectoryId(directory.id), TopicId(topic.topic_id), index);
+                let key = (TopicId(topic.topic_id), PartitionIndex(index));
+                let assigned = assign_one(context, broker, DirectoryId(directory.id), key, request.has_lost_end);
                 let error = assigned.map(|record| records.extend(record.map(Into::into))).err();
                 PartitionData { partition_index: index, error_code: error.unwrap_or(ErrorCode::None).code() }
             };
@@ -49,11 +51,10 @@ fn assign_one(
     context: &Context<'_>,
     broker: &BrokerImage,
     directory: DirectoryId,
-    topic: TopicId,
-    index: i32,
+    (topic, index): (TopicId, PartitionIndex),
+    has_lost_end: bool,
 ) -> Result<Option<PartitionChangeRecord>, ErrorCode> {
     let topic = context.image.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
-    let index = PartitionIndex(index);
     let partition = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if !partition.replicas.contains(&broker.id) {
         return Err(ErrorCode::NotLeaderOrFollower);
@@ -61,7 +62,10 @@ fn assign_one(
     let change = PartitionChange::new(context, topic, partition)
         .elect(allowed_election(context, topic))
         .place(broker.id, directory);
-    let change = if directory == DirectoryId::LOST {
+    let change = if directory == DirectoryId::LOST && has_lost_end {
+        // As after an unclean shutdown.
+        change.without_damaged(broker.id)
+    } else if directory == DirectoryId::LOST {
         change.without_emptied(broker.id)
     } else if broker.log_directories.contains(&directory) {
         change

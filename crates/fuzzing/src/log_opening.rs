@@ -46,6 +46,8 @@ pub fn run(data: &[u8]) {
         cleaned_end: Offset(0),
         clean_shutdown,
         producer_id_expiration_ms: i64::MAX,
+        has_current_segments: false,
+        has_other_replicas: false,
         producer_budget: None,
         now_ms: 0,
     }) else {

@@ -7,6 +7,7 @@ use dohle_protocol::record_batch::{BatchError, BatchHeader};
 use dohle_protocol::stored_batch::{is_old_message, old_message_size};
 use dohle_seams::DiskFile;
 
+use crate::segment::CorruptRange;
 use crate::waiting::Waiting;
 
 /// The size of the first read when searching for a batch after an index entry. For large batches, one header is enough.
@@ -28,13 +29,21 @@ pub(crate) struct BatchWalk {
     chunk_bytes: usize,
     buffer: Vec<u8>,
     buffer_start: u64,
+    /// Bytes that are known to be corrupt, in ascending order.
+    skipped: Option<Arc<[CorruptRange]>>,
 }
 
 impl BatchWalk {
     /// Starts at `position`, which must be the start of a batch, and stops at `end`. The first read is `chunk_bytes`
     /// long; later reads are larger.
     pub(crate) fn new(file: Arc<dyn DiskFile>, position: u64, end: u64, chunk_bytes: usize) -> Self {
-        Self { file, waiting: Waiting::ForDisk, position, end, chunk_bytes, buffer: Vec::new(), buffer_start: 0 }
+        let waiting = Waiting::ForDisk;
+        Self { file, waiting, position, end, chunk_bytes, buffer: Vec::new(), buffer_start: 0, skipped: None }
+    }
+
+    /// Passes over bytes that are known to be corrupt, as if their batches had been removed.
+    pub(crate) fn skipping(self, skipped: Option<Arc<[CorruptRange]>>) -> Self {
+        Self { skipped, ..self }
     }
 
     /// Sets whether reads may wait for the disk.
@@ -81,6 +90,11 @@ impl BatchWalk {
 
     /// Returns the header of the current batch, or `None` at the end or if no complete batch follows.
     pub(crate) fn header(&mut self) -> io::Result<Option<BatchHeader>> {
+        for place in self.skipped.as_deref().unwrap_or_default() {
+            if place.bytes.contains(&self.position) {
+                self.position = place.bytes.end;
+            }
+        }
         let left = self.end.saturating_sub(self.position);
         let Some(bytes) = self.bytes(BatchHeader::SIZE_BYTES)? else { return Ok(None) };
         match BatchHeader::decode(bytes) {

@@ -50,6 +50,30 @@ pub(crate) fn encode(entries: &[String]) -> Vec<u8> {
     text.into_bytes()
 }
 
+/// Like [`encode`], with a last entry that has the checksum of the others. For files that only Dohle reads.
+pub(crate) fn encode_checked(mut entries: Vec<String>) -> Vec<u8> {
+    entries.push(checksum_line(&entries));
+    encode(&entries)
+}
+
+/// Reads what [`encode_checked`] has made. Returns `None` if the file is missing or damaged.
+///
+/// # Errors
+/// Returns the disk's error.
+pub(crate) fn read_checked(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<String>>> {
+    let bytes = match disk.read_to_end(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let mut entries: Vec<String> = String::from_utf8_lossy(&bytes).lines().skip(2).map(str::to_owned).collect();
+    let checksum = entries.pop();
+    Ok((checksum == Some(checksum_line(&entries))).then_some(entries))
+}
+
+fn checksum_line(entries: &[String]) -> String {
+    format!("crc {:08x}", crc32c::crc32c(entries.join("\n").as_bytes()))
+}
+
 pub(crate) fn malformed(path: &Path, reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }

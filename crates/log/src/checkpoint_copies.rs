@@ -10,10 +10,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dohle_model::{PartitionIndex, TopicPartition};
+use dohle_model::{Offset, PartitionIndex, TopicPartition};
 use dohle_seams::Disk;
 
 use crate::checkpoint;
+use crate::log_directory::{Offsets, read_offsets};
 
 /// The entry among the high watermarks that says that the copies are current. No topic can have its name.
 pub(crate) fn mark() -> TopicPartition {
@@ -23,6 +24,36 @@ pub(crate) fn mark() -> TopicPartition {
 /// The path of the copy of a checkpoint.
 pub(crate) fn copy_of(checkpoint: &Path) -> PathBuf {
     checkpoint.with_extension("copy")
+}
+
+/// Lowers each log start offset from `checkpoint` to that in its copy. The files have no checksum, and an entry that
+/// damage has raised would remove records from all replicas. The copy is written first, so it is never the older one.
+///
+/// # Errors
+/// Returns the disk's error.
+pub(crate) fn lower_to_copy(disk: &dyn Disk, checkpoint: &Path, starts: &mut Offsets) -> io::Result<()> {
+    let copy = copy_of(checkpoint);
+    if starts.is_empty() || disk.facts(&copy)?.is_none_or(|facts| facts.size_bytes == 0) {
+        return Ok(());
+    }
+    let copied = match read_offsets(disk, &copy, "none") {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
+        other => other?,
+    };
+    for (topic_partition, start) in starts {
+        let in_copy = copied.get(topic_partition).copied().unwrap_or(Offset(0));
+        if in_copy < *start {
+            tracing::warn!(
+                %topic_partition,
+                path = %checkpoint.display(),
+                checkpoint = start.0,
+                copy = in_copy.0,
+                "a log start offset differs from its copy; using the lower one, so deleted records may be readable again"
+            );
+            *start = in_copy;
+        }
+    }
+    Ok(())
 }
 
 /// Whether all of these checkpoints are intact and without entries, although one of their copies is not.

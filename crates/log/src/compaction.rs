@@ -116,7 +116,8 @@ impl PartitionLog {
     ///
     /// If the power fails, an old value must not be lost together with a new one that was not durable yet.
     fn compactable(&self, high_watermark: Offset, now_ms: i64) -> io::Result<Option<CleanableSegments>> {
-        if !self.config.cleanup_policy.compact {
+        // The holes of a damaged log may hide markers, and compaction would hide the holes.
+        if !self.config.cleanup_policy.compact || !self.reader.damaged_segments().is_empty() {
             return Ok(None);
         }
         let cleaned_end = self.reader.cleaned_end();
@@ -195,6 +196,7 @@ impl PartitionLog {
         if new.next_offset() != compacted.offsets().end {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a compacted segment ends before its originals"));
         }
+        self.forget_synced_segments()?;
         new.rename(FileRole::Swap)?;
         // From here on, the next start completes the replacement.
         self.folder.sync()?;
@@ -211,6 +213,7 @@ impl PartitionLog {
         let mut after = Vec::clone(&before);
         after.splice(range, [Arc::clone(new)]);
         self.reader.segments.store(Arc::new(after));
+        self.note_synced_segments();
         Ok(Some(removed))
     }
 
@@ -511,7 +514,7 @@ impl Compaction {
 }
 
 /// Removes the files of a new segment that will not become part of the log.
-fn remove_cleaned(folder: &Folder, base_offset: Offset) {
+pub(crate) fn remove_cleaned(folder: &Folder, base_offset: Offset) {
     for suffix in COMPACTED_SUFFIXES {
         // The next start removes the files that cannot be removed now.
         drop(folder.remove_if_there(&folder.file_as(base_offset, suffix, FileRole::Cleaned)));

@@ -1,6 +1,7 @@
 //! Errors of a partition's log.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -95,6 +96,9 @@ pub enum ReadError {
         #[source]
         source: io::Error,
     },
+    /// The records are known to be damaged, or one that decides about their transaction may be.
+    #[error("the records from offset {} to {} are damaged", .0.start, .0.end.0 - 1)]
+    Damaged(Range<Offset>),
     /// The data is not in memory, and the caller does not wait for the disk.
     #[error("not in memory")]
     NotInMemory,
@@ -127,6 +131,7 @@ impl ReadError {
             Self::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             // Unlike errors that clients retry without a word, this one reaches the application.
             Self::Storage { source, .. } if Fault::of(source) == Fault::File => ErrorCode::CorruptMessage,
+            Self::Damaged(_) => ErrorCode::CorruptMessage,
             Self::Storage { .. } | Self::NotInMemory => ErrorCode::KafkaStorageError,
             Self::Remote(error) => error.error_code(),
         }

@@ -232,6 +232,7 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error. The log must then be reopened.
     pub fn keep_segments(&mut self, kept_from: Offset, keeper: &mut TruncationKeeper) -> io::Result<()> {
+        self.forget_synced_segments()?;
         let segments = self.reader.segments.load_full();
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
         keeper.keep(&self.folder, None, segments.iter().rev().filter(|segment| segment.next_offset() > kept_from))
@@ -239,6 +240,7 @@ impl PartitionLog {
 
     /// Deletes the files of all records, epochs and producers.
     pub(crate) fn remove_content(&mut self) -> io::Result<()> {
+        self.forget_synced_segments()?;
         let segments = Arc::clone(&self.reader.segments.load());
         // Newest first, so that a crash in between leaves a shorter log, not one with a gap.
         for segment in segments.iter().rev() {
@@ -248,6 +250,7 @@ impl PartitionLog {
             self.folder.remove_if_there(&self.folder.file(snapshot, "snapshot"))?;
         }
         self.reader.change_epochs(LeaderEpochs::clear)?;
+        self.change_damage(|damage| damage.remove_holes(&(Offset(0)..Offset(i64::MAX))))?;
         if self.reader.was_tiered() {
             // A segment that outlived this file would become the start of the log.
             self.folder.sync()?;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use dohle_config::TopicConfig;
 use dohle_model::Offset;
-use dohle_protocol::record_batch::BatchHeader;
+use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::{DiskFile, OpenMode};
 
 use crate::flush::files_of_sealed;
@@ -124,12 +124,16 @@ impl CopiedSegment {
         let mut batches = Vec::new();
         let mut size = 0;
         while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[size..]) {
+            if !crc_is_right(&bytes[size..size + header.size_bytes()]) {
+                break;
+            }
             batches.push(BatchPosition::new(&header, position + size as u64));
             size += header.size_bytes();
         }
         if batches.is_empty() {
             let path = self.source.path("log");
-            let message = format!("{}: no batch found where one is expected, at byte {position}", path.display());
+            let message =
+                format!("{}: no intact batch found where one is expected, at byte {position}", path.display());
             return Err(CopyError::Source(io::Error::new(io::ErrorKind::InvalidData, message)));
         }
         target.write_vectored_at(&[IoSlice::new(&bytes[..size])], position).map_err(CopyError::Copy)?;
@@ -198,6 +202,10 @@ impl LogCopy {
     /// See [`CopyError`]. If [`PartitionLog::has_changed_since`] the source was determined, an error in reading it has
     /// no meaning, and the copy can continue with a new one.
     pub fn advance(&mut self, source: &CopySource, bytes_max: usize) -> Result<CopyProgress, CopyError> {
+        if !source.reader.damaged_segments().is_empty() {
+            let message = "it has damaged records, which have to be repaired or given up first";
+            return Err(CopyError::Source(io::Error::new(io::ErrorKind::InvalidData, message)));
+        }
         self.drop_outdated(source).map_err(CopyError::Copy)?;
         let mut copied_bytes = 0;
         let interval = index_interval_bytes(&source.config);
@@ -361,6 +369,10 @@ impl PartitionLog {
         if self.reader.was_tiered() {
             write_start(folder, self.reader.log_start_offset()).map_err(CopyError::Copy)?;
         }
+        let damage = self.reader.known_damage();
+        if !damage.is_empty() {
+            damage.write(folder).map_err(CopyError::Copy)?;
+        }
         let epochs = self.reader.epochs.read().clone();
         if !epochs.has_same_entries(&prepared.epochs) {
             prepared.epochs = epochs.copy_to(&folder.path).map_err(CopyError::Copy)?;
@@ -397,5 +409,6 @@ impl PartitionLog {
         self.names_changed = true;
         self.unflushed_records = self.unflushed_records.max(1);
         self.snapshot_offset = NO_SNAPSHOT;
+        self.note_synced_segments();
     }
 }

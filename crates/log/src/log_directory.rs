@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use dohle_model::{DirectoryId, Offset, PartitionIndex, TopicName, TopicPartition};
 use dohle_seams::{Disk, DiskLock};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::check_progress::CheckProgress;
 use crate::checkpoint;
 use crate::checkpoint_copies::{self, copy_of};
 use crate::error::LogError;
@@ -138,6 +140,10 @@ pub struct LogDirectory {
     high_watermarks: Offsets,
     cleaned_ends: Offsets,
     copies: Mutex<Copies>,
+    pub(crate) check_progress: Mutex<CheckProgress>,
+    had_current_segments: bool,
+    /// Whether the high watermarks are written with the entry that says so.
+    vouches_for_segments: AtomicBool,
     _lock: Mutex<Box<dyn DiskLock>>,
 }
 
@@ -255,6 +261,7 @@ impl LogDirectory {
             }
             other => other.map_err(storage)?,
         };
+        let had_current_segments = high_watermarks.remove(&current_segments_mark()).is_some();
         let files = [RECOVERY_POINTS, LOG_START_OFFSETS].map(|name| path.join(name));
         let copies = match high_watermarks.remove(&checkpoint_copies::mark()) {
             None => Copies::Unmarked,
@@ -263,18 +270,25 @@ impl LogDirectory {
         };
         let [recovery_points, log_start_offsets] =
             files.map(|file| if copies == Copies::Needed { copy_of(&file) } else { file });
+        let mut starts = read_or_reset(&log_start_offsets, "deleted records may be readable again")?;
+        if copies == Copies::Marked {
+            checkpoint_copies::lower_to_copy(&*disk, &log_start_offsets, &mut starts).map_err(storage)?;
+        }
         Ok(Self {
             path: path.to_owned(),
             meta,
             clean_broker_epoch,
             recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
-            log_start_offsets: read_or_reset(&log_start_offsets, "deleted records may be readable again")?,
+            log_start_offsets: starts,
             high_watermarks,
             cleaned_ends: read_or_reset(
                 &path.join(CLEANED_ENDS),
                 "compacted logs are compacted from their start again",
             )?,
             copies: Mutex::new(copies),
+            check_progress: Mutex::new(CheckProgress::read(&*disk, path).map_err(storage)?),
+            had_current_segments,
+            vouches_for_segments: AtomicBool::new(had_current_segments),
             _lock: Mutex::new(lock),
             disk,
         })
@@ -296,6 +310,18 @@ impl LogDirectory {
     #[must_use]
     pub fn was_cleanly_shut_down(&self) -> bool {
         self.clean_broker_epoch.is_some()
+    }
+
+    /// Whether the files `segment-checkpoint` of the logs were current when the directory was opened.
+    #[must_use]
+    pub fn has_current_segments(&self) -> bool {
+        self.had_current_segments
+    }
+
+    /// Lets the next checkpoint of the high watermarks say that all files `segment-checkpoint` are current. All logs
+    /// must have been opened.
+    pub fn vouch_for_segments(&self) {
+        self.vouches_for_segments.store(true, Ordering::Relaxed);
     }
 
     /// Returns the broker epoch of the process that shut down cleanly, or -1 if it is unknown (KIP-966). `None` without
@@ -590,6 +616,9 @@ impl LogDirectory {
 
     fn write_marked_high_watermarks(&self, mut entries: Vec<String>) -> io::Result<()> {
         entries.extend(lines([(&checkpoint_copies::mark(), &Offset(0))]));
+        if self.vouches_for_segments.load(Ordering::Relaxed) {
+            entries.extend(lines([(&current_segments_mark(), &Offset(0))]));
+        }
         self.write(&self.path.join(HIGH_WATERMARKS), &entries)
     }
 
@@ -626,6 +655,12 @@ impl LogDirectory {
         let mark = serde_json::to_vec(&CleanShutdown { version: 0, broker_epoch }).map_err(io::Error::other)?;
         self.disk.replace_file(&self.path.join(CLEAN_SHUTDOWN), &mark)
     }
+}
+
+/// The entry among the high watermarks that says that no other program has changed segments. Apache Kafka and earlier
+/// releases drop it as soon as they have loaded the logs. No topic can have its name.
+fn current_segments_mark() -> TopicPartition {
+    TopicPartition { topic: "dohle:segments".into(), partition: PartitionIndex(0) }
 }
 
 /// Returns whether a folder contains a partition's log or parts of it: `partition.metadata` or a segment.

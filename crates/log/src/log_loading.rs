@@ -4,6 +4,8 @@
 //! Removals are synced before the log accepts appends: a removed segment or snapshot must not reappear next to a new
 //! one.
 
+mod losses;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -14,6 +16,8 @@ use dohle_protocol::record_filter::without_records;
 use dohle_seams::OpenMode;
 
 use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::damage::KnownDamage;
+use crate::damage::check::report_corrupt;
 use crate::flush::files_of_sealed;
 use crate::folder::{CLEANED_SUFFIX, COMPACTED_SUFFIXES, DELETED_SUFFIX, Folder, SWAP_SUFFIX, base_offset_of};
 use crate::gaps::{GapAfterSegment, is_beyond_index};
@@ -26,6 +30,7 @@ use crate::producer_state::ProducerStates;
 use crate::remote::{START_FILE, read_start, rebuild_start};
 use crate::replacement::RESYNC_FOLDER;
 use crate::segment::{RELATIVE_MAX, RecoveryResult, Segment};
+use crate::segment_checkpoint::{self, SyncedSegment};
 use crate::segment_index::SegmentIndex;
 use crate::sequence_repair;
 
@@ -45,6 +50,11 @@ pub(crate) struct LoadedLog {
     pub(crate) names_changed: bool,
     /// Whether the log may begin before its first segment.
     pub(crate) has_start_file: bool,
+    pub(crate) damage: KnownDamage,
+    /// Whether the damage differs from that in its file.
+    pub(crate) has_new_damage: bool,
+    /// Whether `segment-checkpoint` has to be written anew.
+    pub(crate) has_stale_segments: bool,
 }
 
 /// Loads the log in `folder`. The cost depends on the amount of data written since the recovery point. After a clean
@@ -54,6 +64,7 @@ pub(crate) fn load(
     options: &OpenOptions,
     mut account: Option<&mut ProducerAccount>,
 ) -> io::Result<LoadedLog> {
+    let stored_damage = KnownDamage::read(folder)?;
     let mut loading = LogLoader {
         folder,
         options,
@@ -62,6 +73,9 @@ pub(crate) fn load(
         recovered_epochs: Vec::new(),
         with_aborted: BTreeSet::new(),
         has_start_file: false,
+        synced: if options.has_current_segments { segment_checkpoint::read(folder)? } else { Vec::new() },
+        emptied: Vec::new(),
+        damage: stored_damage.clone(),
     };
     loading.tidy()?;
     sequence_repair::repair_log(&options.topic_partition, folder)?;
@@ -91,6 +105,10 @@ pub(crate) fn load(
     if created && !epochs.is_empty() {
         epochs.clear()?;
     }
+    loading.note_lost_end(log_end_offset);
+    if !loading.damage.is_empty() {
+        loading.confirm_holes(&segments, &epochs, log_start_offset..log_end_offset)?;
+    }
     let restored =
         producer_recovery::restore(folder, &segments, log_end_offset, options.clean_shutdown, account.as_deref_mut())?;
     // The next start trusts these again, also after a power loss.
@@ -109,7 +127,13 @@ pub(crate) fn load(
     if loading.removed {
         folder.sync()?;
     }
+    let has_new_damage = !loading.damage.has_same_entries(&stored_damage);
+    let lists_first = loading.synced.first().is_some_and(|first| first.base_offset == segments[0].base_offset());
+    let lists_beyond_end = loading.synced.last().is_some_and(|last| last.next_offset > log_end_offset);
     Ok(LoadedLog {
+        has_stale_segments: !lists_first || lists_beyond_end || has_new_damage || !loading.repaired.is_empty(),
+        has_new_damage,
+        damage: loading.damage,
         segments,
         epochs,
         producers,
@@ -134,6 +158,11 @@ struct LogLoader<'a> {
     /// The segments with an index of aborted transactions.
     with_aborted: BTreeSet<Offset>,
     has_start_file: bool,
+    /// The content of `segment-checkpoint`, if it counts.
+    synced: Vec<SyncedSegment>,
+    /// The empty segments that stand for missing ones.
+    emptied: Vec<Offset>,
+    damage: KnownDamage,
 }
 
 impl LogLoader<'_> {
@@ -160,6 +189,7 @@ impl LogLoader<'_> {
             with_log = self.folder.offsets_of("log")?;
             self.with_aborted = self.folder.offsets_of("txnindex")?.into_iter().collect();
         }
+        self.replace_missing_segments(&entries, &mut with_log)?;
         for entry in &entries {
             let index =
                 ["index", "timeindex", "txnindex"].iter().find_map(|suffix| base_offset_of(&entry.name, suffix));
@@ -267,7 +297,7 @@ impl LogLoader<'_> {
             let trusted =
                 self.options.clean_shutdown || next_base.is_some_and(|next| next < self.options.recovery_point);
             let opened = if trusted { self.open_trusted(base, next_base)? } else { None };
-            if let Some(segment) = opened {
+            if let Some(segment) = opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none())) {
                 segments.push(Arc::new(segment));
                 continue;
             }
@@ -276,15 +306,19 @@ impl LogLoader<'_> {
                 before.set_next_offset(base);
             }
             let indexed_end = if next_base.is_some() { self.indexed_end(base)? } else { None };
-            let (segment, RecoveryResult { cut_bytes, has_gaps, .. }) = self.recover(base, trusted)?;
+            let (segment, RecoveryResult { cut_bytes, has_gaps, .. }) = self.recover(base, next_base, trusted)?;
             let end = segment.next_offset();
             // Damage to data that was once durable does not affect later segments.
-            let next_after_gap = next_base.filter(|next| !trusted && end.max(self.options.recovery_point) < *next);
+            let next_after_gap = next_base.filter(|next| !trusted && end.max(self.durable_end()) < *next);
             cut = next_after_gap.is_some_and(|next_base_offset| {
                 let gap = GapAfterSegment { base_offset: base, end, next_base_offset, indexed_end, has_gaps };
                 cut_bytes > 0 || !gap.is_legitimate(self.options.cleaned_end)
             });
             if let Some(next_base) = next_base.filter(|_| !cut) {
+                let is_shorter = self.synced(base).is_some_and(|synced| segment.size_bytes() < synced.size_bytes);
+                if is_shorter || cut_bytes > 0 || self.emptied.contains(&base) {
+                    self.note_shortened(&segment, end, next_base);
+                }
                 segment.set_next_offset(next_base);
                 segment.seal()?;
             }
@@ -298,7 +332,7 @@ impl LogLoader<'_> {
             let index_bytes = self.options.index_bytes();
             segments.push(match last.unseal(index_bytes)? {
                 Some(()) => last,
-                None => Arc::new(self.recover(last.base_offset(), true)?.0),
+                None => Arc::new(self.recover(last.base_offset(), None, true)?.0),
             });
         }
         Ok(segments)
@@ -355,6 +389,9 @@ impl LogLoader<'_> {
     }
 
     fn open_trusted(&self, base: Offset, next_base: Option<Offset>) -> io::Result<Option<Segment>> {
+        if self.emptied.contains(&base) {
+            return Ok(None);
+        }
         let has_aborted = self.with_aborted.contains(&base);
         let opened = Segment::open_sealed(self.folder, base, next_base, has_aborted, self.options.now_ms)?;
         let Some(segment) = opened else { return Ok(None) };
@@ -367,29 +404,30 @@ impl LogLoader<'_> {
     }
 
     /// Returns the unsealed segment, and what was found in it.
-    fn recover(&mut self, base: Offset, trusted: bool) -> io::Result<(Segment, RecoveryResult)> {
+    fn recover(
+        &mut self,
+        base: Offset,
+        next_base: Option<Offset>,
+        trusted: bool,
+    ) -> io::Result<(Segment, RecoveryResult)> {
         if trusted {
             self.repaired.insert(base);
         }
-        let trusted_below = if trusted { Offset(i64::MAX) } else { self.options.recovery_point };
+        let trusted_below = if trusted { Offset(i64::MAX) } else { self.durable_end() };
+        let size_bytes = self.folder.disk.facts(&self.folder.file(base, "log"))?.map(|facts| facts.size_bytes);
+        let unchanged = self.synced(base).filter(|synced| Some(synced.size_bytes) == size_bytes);
+        let end = next_base.or(unchanged.map(|synced| synced.next_offset)).unwrap_or(Offset(i64::MAX));
         let (segment, recovered) = Segment::recover(
             self.folder,
-            base,
+            base..end,
             trusted_below,
             self.options.index_bytes(),
             self.options.index_interval_bytes(),
             self.options.now_ms,
         )?;
         for place in &recovered.damaged {
-            tracing::error!(
-                topic_partition = %self.options.topic_partition,
-                path = %segment.path("log").display(),
-                position = place.bytes.start,
-                size_bytes = place.bytes.end - place.bytes.start,
-                first_offset = place.offsets.start.0,
-                last_offset = place.offsets.end.0 - 1,
-                "records are damaged and cannot be read, although they were once synced to the disk"
-            );
+            report_corrupt(&self.options.topic_partition, &segment, place);
+            self.damage.add_unreadable(place.offsets.clone());
         }
         if let Some(kept) = &recovered.kept {
             kept.report(&self.options.topic_partition);

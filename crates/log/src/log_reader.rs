@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchHeader, find_by_timestamp};
 use dohle_seams::DiskFile;
 use parking_lot::RwLock;
 
 pub use self::listing::{BatchQuery, ListedBatch};
+use crate::damage::{DamageKind, KnownDamage};
 use crate::error::ReadError;
 use crate::leader_epochs::LeaderEpochs;
 use crate::remote::RemoteState;
@@ -45,6 +46,8 @@ pub(crate) struct ReadOptions {
     max_bytes: usize,
     pub(crate) upper_bound: Offset,
     at_least_one_batch: bool,
+    /// Whether the reader relies on the indexes of aborted transactions.
+    skips_aborted: bool,
     pub(crate) waiting: Waiting,
 }
 
@@ -86,6 +89,8 @@ struct LocatedRange {
     slice: LogSlice,
     segments: Guard<Arc<Vec<Arc<Segment>>>>,
     place: Place,
+    /// The requested offset, or the end of an accepted hole that contains it.
+    offset: Offset,
 }
 
 #[derive(Clone, Copy)]
@@ -139,6 +144,8 @@ pub struct LogReader {
     /// Never locked while a file is written: data workers read them, and a disk may hang.
     pub(crate) epochs: RwLock<LeaderEpochs>,
     pub(crate) remote: RemoteState,
+    /// `None` if there is none, as in nearly all logs.
+    pub(crate) damage: ArcSwapOption<KnownDamage>,
 }
 
 impl LogReader {
@@ -157,6 +164,7 @@ impl LogReader {
             first_open_transaction: AtomicI64::new(i64::MAX),
             epochs: RwLock::new(epochs),
             remote: RemoteState::default(),
+            damage: ArcSwapOption::empty(),
         }
     }
 
@@ -242,7 +250,8 @@ impl LogReader {
     /// Only the position of the batches is determined here, not their content. `waiting` applies to this lookup.
     ///
     /// # Errors
-    /// Returns [`ReadError::OutOfRange`], [`ReadError::NotInMemory`], [`ReadError::Remote`], or the disk's error.
+    /// Returns [`ReadError::OutOfRange`], [`ReadError::Damaged`], [`ReadError::NotInMemory`],
+    /// [`ReadError::Remote`], or the disk's error.
     pub fn read(
         &self,
         offset: Offset,
@@ -251,9 +260,8 @@ impl LogReader {
         at_least_one_batch: bool,
         waiting: Waiting,
     ) -> Result<LogSlice, ReadError> {
-        Self::unless_deleted(|| {
-            Ok(self.try_read(ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, waiting })?.slice)
-        })
+        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted: false, waiting };
+        Self::unless_deleted(|| Ok(self.try_read(wanted)?.slice))
     }
 
     /// Like [`read`](Self::read), for a consumer with `read_committed`. Also returns the aborted transactions with
@@ -269,9 +277,10 @@ impl LogReader {
         at_least_one_batch: bool,
         waiting: Waiting,
     ) -> Result<(LogSlice, Vec<AbortedTransaction>), ReadError> {
-        let wanted = ReadOptions { offset, max_bytes, upper_bound: last_stable_offset, at_least_one_batch, waiting };
+        let upper_bound = last_stable_offset;
+        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted: true, waiting };
         Self::unless_deleted(|| {
-            let LocatedRange { slice, segments, place } = self.try_read(wanted)?;
+            let LocatedRange { slice, segments, place, offset } = self.try_read(wanted)?;
             let segments = match place {
                 Place::Segment(at) => &segments[at..],
                 Place::Remote { end } => return Ok((slice, self.remote_aborted(&segments, &(offset..end), waiting)?)),
@@ -306,7 +315,46 @@ impl LogReader {
         }
     }
 
-    fn try_read(&self, mut wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
+    fn try_read(&self, wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
+        let Some(damage) = &*self.damage.load() else { return self.locate(wanted) };
+        let mut located = self.locate_between_holes(wanted, damage)?;
+        if let Place::Segment(at) = located.place {
+            let intact_bytes = located.segments[at].intact_end(located.slice.position) - located.slice.position;
+            located.slice.size_bytes =
+                located.slice.size_bytes.min(usize::try_from(intact_bytes).unwrap_or(usize::MAX));
+        }
+        Ok(located)
+    }
+
+    /// A range ends before the next hole, so that the following read meets it.
+    fn locate_between_holes(&self, mut wanted: ReadOptions, damage: &KnownDamage) -> Result<LocatedRange, ReadError> {
+        if wanted.offset < self.log_start_offset() {
+            return self.locate(wanted);
+        }
+        for hole in damage.holes() {
+            let is_unreadable = hole.kind == DamageKind::Unreadable;
+            let bound = if is_unreadable && wanted.skips_aborted { hole.undecided_from } else { hole.offsets.start };
+            if hole.offsets.end <= wanted.offset || wanted.upper_bound <= bound.max(wanted.offset) {
+                continue;
+            }
+            if wanted.offset < bound {
+                let mut before = self.locate(ReadOptions { upper_bound: bound, ..wanted })?;
+                // Otherwise, only a gap lies before the hole.
+                if before.slice.size_bytes > 0 || !wanted.at_least_one_batch {
+                    before.slice.more_follows = true;
+                    return Ok(before);
+                }
+            }
+            if is_unreadable {
+                return Err(ReadError::Damaged(hole.offsets.clone()));
+            }
+            wanted.offset = hole.offsets.end.min(self.log_end_offset());
+        }
+        self.locate(wanted)
+    }
+
+    fn locate(&self, mut wanted: ReadOptions) -> Result<LocatedRange, ReadError> {
+        let requested = wanted.offset;
         let (mut offset, end) = (wanted.offset, self.log_end_offset());
         let segments = self.segments.load();
         // An offset before these very segments would pass for a gap of compaction, and records would be skipped.
@@ -318,7 +366,7 @@ impl LogReader {
         if offset < local_base {
             match self.remote_slice(wanted, local_base)? {
                 ControlFlow::Break((slice, end)) => {
-                    return Ok(LocatedRange { slice, segments, place: Place::Remote { end } });
+                    return Ok(LocatedRange { slice, segments, place: Place::Remote { end }, offset: requested });
                 }
                 ControlFlow::Continue(later) => (offset, wanted.offset) = (later, later),
             }
@@ -328,14 +376,14 @@ impl LogReader {
             for at in first..segments.len() {
                 let segment = &segments[at];
                 if let Some(slice) = wanted.slice_of(segment).map_err(ReadError::of(segment))? {
-                    return Ok(LocatedRange { slice, segments, place: Place::Segment(at) });
+                    return Ok(LocatedRange { slice, segments, place: Place::Segment(at), offset: requested });
                 }
             }
         }
         let at = segments.len() - 1;
         let file = segments[at].file().map_err(ReadError::of(&segments[at]))?;
         let slice = LogSlice { file, position: 0, size_bytes: 0, more_follows: false, is_recent: true };
-        Ok(LocatedRange { slice, segments, place: Place::Segment(at) })
+        Ok(LocatedRange { slice, segments, place: Place::Segment(at), offset: requested })
     }
 
     /// Brings a [`LogSlice`] that starts at `offset` into memory, so that sending it needs no disk. Blocks.

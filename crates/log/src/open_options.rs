@@ -34,6 +34,10 @@ pub struct OpenOptions {
     pub cleaned_end: Offset,
     /// Whether the log was closed cleanly. Otherwise all records from the recovery point on are verified.
     pub clean_shutdown: bool,
+    /// Whether `segment-checkpoint` describes these files: no other program has changed them since it was written.
+    pub has_current_segments: bool,
+    /// Whether another replica may have the oldest segments if they are missing here.
+    pub has_other_replicas: bool,
     /// How long the state of an idle producer is kept, in milliseconds.
     pub producer_id_expiration_ms: i64,
     /// The memory that the logs of the node share for the state of their producers. `None` if it has no limit.

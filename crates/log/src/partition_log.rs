@@ -70,6 +70,8 @@ pub struct PartitionLog {
     /// The offset of the newest producer snapshot if it is known to be valid, otherwise [`NO_SNAPSHOT`].
     pub(crate) snapshot_offset: Offset,
     rolled: bool,
+    /// Whether `damage-checkpoint` has what the reader knows.
+    pub(crate) is_damage_saved: bool,
     /// Counts truncations, so that a flush that has started before one does not count for later records. Wraps around.
     pub(crate) truncations: u16,
     /// A checksum of the topic id.
@@ -102,7 +104,7 @@ impl PartitionLog {
         let mut account = options.producer_budget.clone().map(open_account);
         let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
         let LoadedLog { segments, epochs, log_start_offset, log_end_offset, .. } = loaded;
-        let log = Self {
+        let mut log = Self {
             folder,
             reader: Arc::new(LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end)),
             producers: Box::new(loaded.producers),
@@ -114,6 +116,7 @@ impl PartitionLog {
             names_changed: loaded.names_changed,
             snapshot_offset: if loaded.is_intact { log_end_offset } else { NO_SNAPSHOT },
             rolled: false,
+            is_damage_saved: !loaded.has_new_damage,
             truncations: 0,
             jitter_salt: crc32c::crc32c(&options.topic_id.0.0),
             topic_partition: options.topic_partition,
@@ -124,6 +127,12 @@ impl PartitionLog {
         remote.has_start_file.store(loaded.has_start_file, Ordering::Release);
         remote.is_unconfirmed.store(!loaded.has_start_file && log_start_offset == log_end_offset, Ordering::Release);
         log.publish_transactions(&log.active(), &[]);
+        log.reader.set_damage(loaded.damage);
+        log.change_damage(|_| ()).map_err(storage)?;
+        if loaded.has_stale_segments && log.is_damage_saved && !fresh {
+            log.forget_synced_segments().map_err(storage)?;
+            log.note_synced_segments();
+        }
         Ok(log)
     }
 
@@ -355,6 +364,9 @@ impl PartitionLog {
         }
         self.recovery_point = self.recovery_point.max(flushed.end_offset);
         flushed.sealed.iter().for_each(|segment| segment.set_durable());
+        if !flushed.sealed.is_empty() {
+            self.note_synced_segments();
+        }
     }
 
     /// Prepares another attempt after a flush that did not run to its end.
@@ -387,6 +399,7 @@ impl PartitionLog {
             && sealed.iter().all(|segment| segment.is_durable());
         let active = self.active();
         active.seal()?;
+        self.save_damage()?;
         // If the files of a log without records are lost, they are created again. Thousands of such logs need no syncs.
         if untouched || end == Offset(0) {
             return Ok(());
@@ -398,6 +411,7 @@ impl PartitionLog {
         }
         let flushed = work.run_reporting(on_synced)?;
         self.on_flushed(flushed);
+        self.note_synced_segments();
         self.remove_old_snapshots(end)
     }
 
@@ -457,6 +471,7 @@ impl PartitionLog {
             // forever.
             return self.forget_empty_epochs();
         }
+        self.forget_synced_segments()?;
         self.truncations = self.truncations.wrapping_add(1);
         // Which transactions are open is only known at the end.
         self.reader.first_open_transaction.store(0, Ordering::Release);
@@ -504,7 +519,10 @@ impl PartitionLog {
         }
         self.folder.sync()?;
         self.names_changed = false;
-        self.rebuild_producers(end)
+        self.change_damage(|damage| damage.remove_holes(&(end..Offset(i64::MAX))))?;
+        self.rebuild_producers(end)?;
+        self.note_synced_segments();
+        Ok(())
     }
 
     pub(crate) fn rebuild_producers(&mut self, end: Offset) -> io::Result<()> {

@@ -9,6 +9,8 @@ use std::io;
 use std::sync::Arc;
 
 use dohle_model::Offset;
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_protocol::transactions::TransactionMarker;
 use dohle_seams::Fault;
 
 use crate::folder::Folder;
@@ -16,6 +18,7 @@ use crate::producer_account::ProducerAccount;
 use crate::producer_snapshot;
 use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
+use crate::transaction_index::AbortedTransaction;
 
 /// The restored state.
 pub(crate) struct RestoredState {
@@ -133,6 +136,18 @@ pub(crate) fn before_last(segments: &[Arc<Segment>]) -> io::Result<ProducerState
     Ok(producers)
 }
 
+/// Like [`before_last`], for an offset within the last of `segments`.
+pub(crate) fn at(segments: &[Arc<Segment>], offset: Offset) -> io::Result<ProducerStates> {
+    let mut producers = before_last(segments)?;
+    let last = &segments[segments.len() - 1];
+    last.for_each_batch(last.base_offset(), |header, marker| {
+        if header.base_offset < offset.0 {
+            apply(&mut producers, header, marker);
+        }
+    })?;
+    Ok(producers)
+}
+
 /// Rebuilds the missing indexes of the segments that begin before `end`.
 fn rebuild_indexes(
     snapshots: &mut Snapshots<'_>,
@@ -169,17 +184,30 @@ fn replay(
     }
     let mut aborted = Vec::new();
     segment.for_each_batch(from, |header, marker| {
-        if header.has_producer_id() {
-            aborted.extend(producers.update(header, marker).aborted);
-            if let Some(account) = &mut account {
-                account.limit_replay(producers);
-            }
-        } else if header.is_producer_reset() {
-            *producers = ProducerStates::default();
+        aborted.extend(apply(producers, header, marker));
+        if let Some(account) = &mut account
+            && header.has_producer_id()
+        {
+            account.limit_replay(producers);
         }
     })?;
     if segment.lacks_transactions() {
         segment.add_aborted(&aborted);
     }
     Ok(())
+}
+
+/// Updates the state with a batch, and returns the transaction that it aborts.
+pub(crate) fn apply(
+    producers: &mut ProducerStates,
+    header: &BatchHeader,
+    marker: Option<TransactionMarker>,
+) -> Option<AbortedTransaction> {
+    if header.has_producer_id() {
+        return producers.update(header, marker).aborted;
+    }
+    if header.is_producer_reset() {
+        *producers = ProducerStates::default();
+    }
+    None
 }

@@ -86,6 +86,8 @@ impl PartitionLog {
             log_start_offset: Offset(0),
             cleaned_end: Offset(0),
             clean_shutdown: true,
+            has_current_segments: false,
+            has_other_replicas: false,
             producer_id_expiration_ms: self.producer_id_expiration_ms,
             producer_budget: self.account.as_ref().map(|account| account.budget()),
             now_ms,
@@ -122,6 +124,7 @@ impl PartitionLog {
         *self = new;
         *self.reader.epochs.write() = opened.epochs.read().clone();
         self.reader.segments.store(opened.segments.load_full());
+        self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
         self.reader.log_end_offset.store(opened.log_end_offset().0, Ordering::Release);
         self.reader.log_start_offset.store(opened.log_start_offset().0, Ordering::Release);

@@ -20,6 +20,15 @@ use crate::truncated_records::TruncationKeeper;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RemovedFiles(pub Vec<PathBuf>);
 
+/// Which limits of the topic's retention apply. Segments before the log start offset always go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// `retention.bytes` and `retention.ms`
+    BySizeAndAge,
+    /// Only `retention.bytes`, because the clock may be wrong.
+    BySize,
+}
+
 /// The size in bytes and the age in milliseconds beyond which segments are deleted. A negative number is no limit.
 #[derive(Clone, Copy)]
 struct Limits {
@@ -64,7 +73,7 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn delete_old_segments(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<RemovedFiles> {
-        self.remove_old_segments(high_watermark, now_ms, None)
+        self.remove_old_segments(high_watermark, Expiry::BySizeAndAge, now_ms, None)
     }
 
     /// Like [`Self::delete_old_segments`], but gives `keeper` the segments that still had readable records.
@@ -74,11 +83,12 @@ impl PartitionLog {
     pub fn remove_old_segments(
         &mut self,
         high_watermark: Offset,
+        expiry: Expiry,
         now_ms: i64,
         keeper: Option<&mut TruncationKeeper>,
     ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
-        let mut count = self.deletable(&segments, self.retention_limits(), high_watermark, now_ms)?;
+        let mut count = self.deletable(&segments, self.retention_limits(expiry), high_watermark, now_ms)?;
         if count == 0 {
             return Ok(RemovedFiles::default());
         }
@@ -107,11 +117,12 @@ impl PartitionLog {
         self.remove_oldest(count, keeper.map(|keeper| (keeper, former_start)))
     }
 
-    fn retention_limits(&self) -> Limits {
+    fn retention_limits(&self, expiry: Expiry) -> Limits {
         let config = &self.config;
         let is_uploaded = config.remote_storage_enable && !config.remote_log_copy_disable;
         if config.cleanup_policy.delete && !is_uploaded && !self.reader.has_remote_records() {
-            Limits { size_bytes: config.retention_bytes, age_ms: config.retention_ms, is_local: false }
+            let age_ms = if expiry == Expiry::BySizeAndAge { config.retention_ms } else { -1 };
+            Limits { size_bytes: config.retention_bytes, age_ms, is_local: false }
         } else {
             Limits { size_bytes: -1, age_ms: -1, is_local: false }
         }
@@ -121,9 +132,9 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn retained_start(&self, now_ms: i64) -> io::Result<Offset> {
+    pub fn retained_start(&self, expiry: Expiry, now_ms: i64) -> io::Result<Offset> {
         let (segments, end) = (self.reader.segments.load_full(), self.reader.log_end_offset());
-        let expired = self.deletable(&segments, self.retention_limits(), end, now_ms)?;
+        let expired = self.deletable(&segments, self.retention_limits(expiry), end, now_ms)?;
         let first_retained = segments.get(expired).map_or(end, |segment| segment.base_offset());
         Ok(first_retained.max(self.reader.log_start_offset()))
     }
@@ -194,6 +205,7 @@ impl PartitionLog {
     ) -> io::Result<RemovedFiles> {
         let segments = self.reader.segments.load_full();
         let (gone, kept) = segments.split_at(count);
+        self.forget_synced_segments()?;
         self.reader.segments.store(Arc::new(kept.to_vec()));
         self.names_changed = true;
         let mut removed = RemovedFiles::default();
@@ -204,6 +216,8 @@ impl PartitionLog {
             }
             removed.0.extend(self.folder.set_segment_aside(segment.base_offset())?);
         }
+        self.change_damage(|damage| damage.forget_before(kept[0].base_offset()))?;
+        self.note_synced_segments();
         Ok(removed)
     }
 
@@ -218,21 +232,30 @@ impl PartitionLog {
         let log_start_offset = self.reader.log_start_offset();
         let size_max = u64::try_from(limits.size_bytes).ok();
         let mut total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
+        let damage = self.reader.known_damage();
+        let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let size_bytes = segment.size_bytes();
             let is_active = at + 1 == segments.len();
             let is_committed = segment.next_offset() <= high_watermark;
             if !is_committed || (is_active && size_bytes == 0) {
-                return Ok(at);
+                break;
             }
             total_bytes -= size_bytes;
             let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
             let is_beyond_size = size_max.is_some_and(|max| total_bytes >= max);
-            if !is_before_start && !is_beyond_size && limits.age_of(segment, now_ms)? == Age::Retained {
-                return Ok(at);
+            if !is_before_start && !is_beyond_size {
+                // The age of records in a hole is unknown, so their segment expires with the next one.
+                if !is_active && damage.has_hole_in(&(segment.base_offset()..segment.next_offset())) {
+                    continue;
+                }
+                if limits.age_of(segment, now_ms)? == Age::Retained {
+                    break;
+                }
             }
+            count = at + 1;
         }
-        Ok(segments.len())
+        Ok(count)
     }
 
     /// Makes the records before `offset` unreadable, as requested by `DeleteRecords`. The next

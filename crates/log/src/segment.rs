@@ -5,6 +5,7 @@
 
 mod lookup;
 mod recovery;
+mod scan;
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,6 +20,7 @@ use dohle_seams::{DiskFile, Fault, OpenMode};
 use parking_lot::RwLock;
 
 pub(crate) use self::recovery::RecoveryResult;
+pub(crate) use self::scan::{CorruptRange, SegmentScan};
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
@@ -92,6 +94,8 @@ struct Inner {
     first_timestamp: Option<i64>,
     /// `None` if it has to be rebuilt from the batches.
     transactions: Option<TransactionIndex>,
+    /// The bytes that a recovery or a check has found corrupt, in ascending order. Lookups pass over them.
+    corrupt: Option<Arc<[CorruptRange]>>,
 }
 
 /// One segment of a log.
@@ -164,6 +168,7 @@ impl Segment {
                 max_timestamp: (-1, base_offset),
                 first_timestamp: None,
                 transactions: Some(TransactionIndex::default()),
+                corrupt: None,
             }),
         }
     }
@@ -297,6 +302,8 @@ impl Segment {
 
     /// Opens one of the segment's files.
     pub(crate) fn open_file(&self, suffix: &str) -> io::Result<Arc<dyn DiskFile>> {
+        // Opened under the lock, because compaction may rename the file.
+        let _inner = self.inner.read();
         self.folder.disk.open(&self.path(suffix), OpenMode::Read)
     }
 
@@ -472,6 +479,27 @@ impl Segment {
     /// Whether the index of aborted transactions has to be rebuilt with [`Self::add_aborted`].
     pub(crate) fn lacks_transactions(&self) -> bool {
         self.inner.read().transactions.is_none()
+    }
+
+    /// Returns the number of aborted transactions whose markers are in this segment.
+    pub(crate) fn aborted_count(&self) -> usize {
+        self.inner.read().transactions.as_ref().map_or(0, TransactionIndex::count)
+    }
+
+    /// Replaces the index of aborted transactions durably. Blocks.
+    pub(crate) fn replace_aborted(&self, aborted: &[AbortedTransaction]) -> io::Result<()> {
+        let mut inner = self.inner.write();
+        inner.transactions = Some(TransactionIndex::replace(&self.folder, &self.path("txnindex"), aborted)?);
+        Ok(())
+    }
+
+    /// Returns the bytes that are known to be corrupt, in ascending order.
+    pub(crate) fn corrupt_ranges(&self) -> Vec<CorruptRange> {
+        self.inner.read().corrupt.as_deref().unwrap_or_default().to_vec()
+    }
+
+    pub(crate) fn set_corrupt_ranges(&self, corrupt: &[CorruptRange]) {
+        self.inner.write().corrupt = (!corrupt.is_empty()).then(|| corrupt.into());
     }
 
     /// Adds aborted transactions whose markers are in this segment, in the order of these markers.

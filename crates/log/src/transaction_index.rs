@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut};
 use dohle_model::{Offset, ProducerId};
 use dohle_seams::{Disk, DiskFile, OpenMode};
 
+use crate::folder::Folder;
 use crate::waiting::Waiting;
 
 pub(crate) const ENTRY_BYTES: usize = 34;
@@ -89,6 +90,24 @@ impl TransactionIndex {
             }
         }
         Ok(Some(index))
+    }
+
+    /// Replaces the file durably with one that has these entries.
+    pub(crate) fn replace(folder: &Folder, path: &Path, entries: &[AbortedTransaction]) -> io::Result<Self> {
+        let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
+        entries.iter().for_each(|entry| entry.encode(&mut bytes));
+        if entries.is_empty() {
+            folder.remove_if_there(path)?;
+        } else {
+            folder.disk.replace_file(path, &bytes)?;
+        }
+        let last_offset = entries.last().map(|last| last.last_offset);
+        Ok(Self { written: entries.len(), unwritten: Vec::new(), last_offset })
+    }
+
+    /// Returns the number of entries in the file.
+    pub(crate) fn count(&self) -> usize {
+        self.written
     }
 
     /// Adds a transaction whose marker comes after all others.

@@ -193,7 +193,7 @@ impl TruncationKeeper {
             }
         }
         for segment in whole.filter(|segment| segment.size_bytes() > 0) {
-            let file = folder.file(segment.base_offset(), "log");
+            let file = segment.path("log");
             let opened = disk.open(&file, OpenMode::ReadWrite)?;
             // A preallocated file ends with zeros.
             opened.set_size(segment.size_bytes())?;

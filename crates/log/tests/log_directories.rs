@@ -175,6 +175,16 @@ fn operator_can_remove_the_only_log_start_offset() {
 }
 
 #[test]
+fn log_start_offset_that_damage_has_raised_is_taken_from_the_copy() {
+    let disk = taken_over_from_kafka();
+    write_as_kafka(&disk, &[ORDERS_AT_60, "0\n1\norders 0 70\n"]);
+    assert_eq!(offsets_of_orders(&disk), [60; 3]);
+    // A copy that is lost is no evidence.
+    disk.remove_file(&Path::new(ROOT).join("log-start-offset-checkpoint.copy")).unwrap();
+    assert_eq!(offsets_of_orders(&disk), [60, 70, 60]);
+}
+
+#[test]
 fn only_damaged_high_watermarks_prevent_the_start() {
     let checkpoints =
         ["recovery-point-offset-checkpoint", "log-start-offset-checkpoint", "replication-offset-checkpoint"];

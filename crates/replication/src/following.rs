@@ -58,6 +58,11 @@ impl FollowerState {
             has_warned_of_gap: false,
         }
     }
+
+    /// Whether the leader has answered a fetch without naming a divergence.
+    pub(crate) fn is_compared_with_leader(&self) -> bool {
+        self.is_start_checked
+    }
 }
 
 /// The state of a follower that its fetch requests report.
@@ -210,6 +215,11 @@ impl Partition {
             let _operation = (!records.is_empty()).then(|| self.directory().operation());
             let start = self.reader().log_end_offset();
             self.check_against_leader_start(log, bounds.log_start_offset)?;
+            if self.may_lack_start_of_leader(bounds.log_start_offset) {
+                self.lags.store(true, Ordering::Relaxed);
+                self.begin_resync(log, bounds.log_start_offset..start, "the leader has records before this empty log");
+                return Ok(());
+            }
             let has_gap = has_gap(records, start);
             let may_append = self.may_append(fetched, has_gap);
             if has_gap && !self.is_known_as_compacted(records) {
@@ -247,7 +257,10 @@ impl Partition {
                 log.fit_high_watermark();
             }
             appended?;
-            self.follow_start(log, bounds.log_start_offset)?;
+            // Otherwise the next fetch is out of range, and what this log then gives up is set aside.
+            if bounds.log_start_offset <= self.reader().log_end_offset() {
+                self.follow_start(log, bounds.log_start_offset)?;
+            }
             self.follow_high_watermark(log, bounds.high_watermark);
             Ok(())
         })
@@ -305,6 +318,17 @@ impl Partition {
             && reader.latest_epoch() != Some(follower.followed.leader_epoch)
     }
 
+    /// Whether this log is empty, and begins behind its leader's. It has no epoch that would show a divergence, so the
+    /// leader may have new records there after an unclean election. As a leader, it would have them all deleted.
+    fn may_lack_start_of_leader(&self, leader_start: Offset) -> bool {
+        let reader = self.reader();
+        leader_start < reader.log_start_offset()
+            && reader.log_start_offset() == reader.log_end_offset()
+            // The start of a tiered log follows the bucket.
+            && !reader.was_tiered()
+            && self.role.read().follower().is_some_and(|follower| !follower.followed.was_in_sync)
+    }
+
     /// Refuses the first response of a leader if this log has an uncomparable end, or segments below the leader's
     /// start. That leader may have lost its first segments. Later, it moves its start only by retention and
     /// DeleteRecords.
@@ -351,8 +375,12 @@ impl Partition {
     /// Whether anything shows that the topic is or was compacted. Without that, a gap may be a segment that the leader
     /// has lost, and of which this log has the last copy.
     fn is_known_as_compacted(&self, fetched_records: &[u8]) -> bool {
-        let has_compacted_records = self.reader().cleaned_end() > self.reader().local_log_start_offset();
-        self.config().cleanup_policy.compact || has_compacted_records || shows_compaction(fetched_records)
+        self.is_compacted() || shows_compaction(fetched_records)
+    }
+
+    /// Whether the topic is compacted, or this log still has records from the time when it was.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.config().cleanup_policy.compact || self.reader().cleaned_end() > self.reader().local_log_start_offset()
     }
 
     /// Warns once in a leader epoch, because a topic that was once compacted may have many gaps.
@@ -364,8 +392,8 @@ impl Partition {
                 leader = %follower.followed.leader,
                 log_end_offset = self.reader().log_end_offset().0,
                 "the leader's log has a gap, and the topic is not compacted; this replica keeps its records and continues \
-                 behind the gap. Unless the topic was once compacted, the leader has lost records: run `dohle storage \
-                 verify` there"
+                 behind the gap. Unless the topic was once compacted, the leader has lost records: run `dohle recover \
+                 check`"
             );
         }
     }

@@ -61,6 +61,8 @@ struct State {
     phase: Phase,
     /// Why partitions could not be opened during the start.
     failures: Vec<StartError>,
+    /// The folders that the start has set aside. The checkpoints with their names describe other logs.
+    strays: BTreeSet<TopicPartition>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,6 +124,14 @@ struct Configs {
 type StepResult = (TopicPartition, Option<Placement>);
 
 impl PendingPartitions {
+    pub(crate) fn note_strays(&self, strays: BTreeSet<TopicPartition>) {
+        self.state.lock().strays = strays;
+    }
+
+    fn had_stray(&self, topic_partition: &TopicPartition) -> bool {
+        self.state.lock().strays.contains(topic_partition)
+    }
+
     /// Ends all changes after their current step.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
@@ -419,6 +429,11 @@ impl ReplicaManager {
             source: RecordSource::of(image.mirrors(), topic.id),
             mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),
         })
+    }
+
+    /// The metadata that the partitions follow. Clients may not see it yet.
+    pub(crate) fn newest_image(&self) -> Arc<Image> {
+        Arc::clone(&self.hosting().state.lock().newest)
     }
 
     /// The name of the topic with this id, if it exists according to the newest metadata.

@@ -11,6 +11,7 @@ mod maintenance;
 mod partition;
 mod peers;
 mod removal;
+mod repair;
 mod replica_manager;
 mod traffic;
 
@@ -19,6 +20,7 @@ pub use directories::directory_description::{
 };
 pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use directories::hosted_directory::HostedDirectory;
+pub use directories::reported_directories::ShortenedReplicas;
 pub use directories::spare_space::release_if_needed as release_spare_space;
 pub use following::FollowedLeader;
 pub use following::fetch_session::{FetchSession, PartitionKey};
@@ -41,6 +43,8 @@ pub use peers::{PeerError, Peers};
 pub use removal::compaction::{CompactionFigures, CompactionSettings};
 pub use removal::truncated_records::TruncatedRetention;
 pub use removal::{ForbiddenRemoval, Removal, RemovalError};
+pub use repair::RepairSettings;
+pub use repair::reporting::{AcceptLossError, DamageReport, Prospect};
 pub use replica_manager::{
     IsCordoned, ReplicaManager, ReplicaManagerOptions, ResolveTopicConfig, StartError, UnopenedDirectory,
 };

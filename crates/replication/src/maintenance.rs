@@ -1,6 +1,6 @@
 //! Periodic jobs on partitions: time-based flushes, checkpoints, retention, and expiry of idle producers. Each has a
-//! task of its own for every log directory, so that a disk that hangs holds up no other one. Other tasks compact logs,
-//! watch the free space, and close the partitions of failed directories.
+//! task of its own for every log directory, so that a disk that hangs holds up no other one. Other tasks compact, check
+//! and repair logs, watch the free space, and close the partitions of failed directories.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::partition::CloseReason;
 use crate::partition::log_ends::SAMPLE_INTERVAL;
 use crate::removal::compaction;
 use crate::removal::truncated_records::TruncatedRetention;
+use crate::repair::{self, RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 
 /// How often each job runs.
@@ -40,6 +41,8 @@ pub struct MaintenanceIntervals {
     pub stall_max: Duration,
     /// What the check of the retention leaves of truncated records.
     pub truncated_retention: TruncatedRetention,
+    /// How often and how fast segments are checked and repaired.
+    pub repair: RepairSettings,
 }
 
 impl MaintenanceIntervals {
@@ -58,6 +61,7 @@ impl MaintenanceIntervals {
             producer_id_expiration_check: int(config.producer_id_expiration_check_interval_ms),
             stall_max: config.stall_timeout(),
             truncated_retention: TruncatedRetention::of(config),
+            repair: RepairSettings::of(config),
         }
     }
 }
@@ -125,7 +129,11 @@ pub(crate) fn start(
     tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
     for position in 0..manager.directories().len() {
         tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
+        tasks.spawn_on(checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair), &runtime);
     }
+    let repair_limit = repair::rate_limit(intervals.repair.repair_bytes_per_second);
+    tasks.spawn_on(checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)), &runtime);
+    tasks.spawn_on(mending::run(Arc::downgrade(manager), repair_limit), &runtime);
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
     let workers = Arc::clone(&manager.environment().workers);
     tasks.spawn_on(replace_blocked_fetchers(Arc::downgrade(manager), workers), &runtime);
@@ -212,13 +220,15 @@ impl ReplicaManager {
     }
 
     async fn delete_old_segments(self: &Arc<Self>, directory: &Arc<HostedDirectory>, truncated: TruncatedRetention) {
+        self.compare_clocks().await;
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let delete = move || {
             for partition in manager.partitions_in(&at) {
                 partition.apply_retention();
             }
             if at.truncated_bytes() > 0 && at.failure().is_none() {
-                at.delete_truncated(manager.environment(), truncated, 0);
+                let time_ms = truncated.time_ms.filter(|_| manager.clock_lead().is_none());
+                at.delete_truncated(manager.environment(), TruncatedRetention { time_ms, ..truncated }, 0);
             }
         };
         directory.pools().upkeep.run(delete).await;

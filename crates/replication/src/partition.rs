@@ -171,6 +171,8 @@ pub struct Partition {
     pub(crate) role: RwLock<Role>,
     /// Whether the leader has committed records that this follower lacks, according to its last response.
     pub(crate) lags: AtomicBool,
+    /// Whether the partition has no other replica.
+    pub(crate) is_sole_replica: AtomicBool,
     fetch_waiters: FetchWaiters,
     closed: ArcSwapOption<CloseReason>,
 }
@@ -221,6 +223,7 @@ impl Partition {
             flushing: Mutex::default(),
             role: RwLock::new(Role::Idle),
             lags: AtomicBool::new(true),
+            is_sole_replica: AtomicBool::new(false),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
         })
@@ -395,6 +398,11 @@ impl Partition {
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
     pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
         self.begin_mirror_epoch(log, state);
+        // A mirror copies the same records again.
+        let noted = if state.source == RecordSource::Mirror { log.forget_lost_end() } else { log.reuse_lost_end() };
+        if let Err(error) = noted {
+            self.directory().fail(&error);
+        }
         let end = self.reader().log_end_offset();
         state.begin_at(end);
         if state.source != RecordSource::Mirror {
@@ -561,7 +569,7 @@ impl Partition {
             return error.into();
         }
         if Fault::of(source) != Fault::Shortage {
-            self.directory().report_unreadable(&self.topic_partition, path, source);
+            self.directory().report_unreadable(self, path, source);
         }
         if Fault::of(source) != Fault::File {
             self.fail(source);

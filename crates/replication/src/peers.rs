@@ -4,8 +4,8 @@ use std::fmt::Debug;
 
 use dohle_model::BrokerId;
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest,
-    FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
+    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
@@ -44,6 +44,17 @@ pub trait Peers: Send + Sync + Debug {
         request: FetchLogStateRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<FetchLogStateResponse, PeerError>>;
+
+    /// Asks another replica for verified records. Fails for Apache Kafka and earlier releases.
+    fn fetch_repair(
+        &self,
+        broker: BrokerId,
+        request: FetchRepairRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>>;
+
+    /// Asks another broker for its time in milliseconds since 1970. Fails for Apache Kafka and earlier releases.
+    fn time_ms(&self, broker: BrokerId, deadline: Instant) -> BoxFuture<'_, Result<i64, PeerError>>;
 
     /// Proposes ISR changes to the controller. The implementation fills in the id and epoch of this broker.
     fn alter_partition(

@@ -8,6 +8,7 @@
 //! checks that.
 
 mod applying;
+pub(crate) mod clocks;
 pub(crate) mod compaction;
 mod deleting;
 pub(crate) mod folders;
@@ -17,7 +18,7 @@ pub(crate) mod truncated_records;
 
 use std::io;
 
-use dohle_log::{CompactedSegment, LogState, PartitionLog};
+use dohle_log::{CompactedSegment, LogState, PartitionLog, RepairedSegment};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::Fault;
 
@@ -32,7 +33,7 @@ use crate::partition::{Partition, PartitionError};
 /// segments go with the next [`Self::Retention`].
 #[derive(Debug)]
 pub enum Removal<'a> {
-    /// The oldest segments are beyond the topic's retention, or before the log start offset.
+    /// The oldest segments are before the log start offset or, on the leader, beyond the topic's retention.
     Retention,
     /// A client has asked the leader for it.
     DeleteRecords {
@@ -82,6 +83,8 @@ pub enum Removal<'a> {
     },
     /// A follower has copied its leader's log anew. The copy must be closed.
     Resync(Box<PartitionLog>),
+    /// A segment was written anew without its corrupt bytes, and with the records that other replicas have provided.
+    Repair(Box<RepairedSegment>),
     /// The source of a mirror has raised its log start offset.
     SourceStart {
         /// The new log start offset.
@@ -121,6 +124,7 @@ impl Removal<'_> {
             Self::BehindLeader { .. } => "behind-leader",
             Self::BehindBucket { .. } => "behind-bucket",
             Self::Resync(_) => "resync",
+            Self::Repair(_) => "repair",
             Self::SourceStart { .. } => "source-start",
             Self::BehindSource { .. } => "behind-source",
             Self::MirrorTruncation { .. } => "mirror-truncation",
@@ -165,6 +169,7 @@ impl LockedLog<'_> {
             }
         };
         let report = Report::begin(partition, &removal);
+        let before = partition.offsets.current();
         let operation = partition.directory().operation();
         let mut remover = Remover::new(partition, disposal);
         let applied = remover.apply(self, removal);
@@ -175,6 +180,10 @@ impl LockedLog<'_> {
         }
         // A removal that has failed may have moved the bounds, too.
         self.fit_high_watermark();
+        let after = partition.offsets.current();
+        if after.log_start < before.log_start || after.log_end < before.log_end {
+            self.note_gone_back();
+        }
         report.end(applied.is_ok(), kept);
         if self.take_rolled() {
             partition.flush_in_background();

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::directories::current_directory::Directories;
 use crate::directories::directory_moves::DirectoryMoves;
-use crate::directories::hosted_directory::HostedDirectory;
+use crate::directories::hosted_directory::{HostedDirectory, SharedState};
 use crate::following::replica_fetcher::{FetcherSettings, ReplicaFetchers};
 use crate::hosting::PendingPartitions;
 use crate::hosting::hosted_topics::{HostedTopic, HostedTopics};
@@ -195,7 +195,8 @@ pub struct ReplicaManager {
     recovery_threads_per_directory: usize,
     hosted: ArcSwap<HostedTopics>,
     hosting: PendingPartitions,
-    refused_batches: Arc<Mutex<RefusedBatches>>,
+    shared: Arc<SharedState>,
+    peers: Arc<dyn Peers>,
     /// Whether the broker's defaults for topics have changed since the last change of the metadata.
     has_other_defaults: AtomicBool,
     /// Locked so that a partition is never assigned twice at a time.
@@ -228,10 +229,9 @@ impl ReplicaManager {
     pub async fn start(options: ReplicaManagerOptions, image: &Arc<Image>) -> Result<Arc<Self>, StartError> {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
-        let refused_batches = Arc::default();
-        let host = |directory| {
-            HostedDirectory::new(directory, failures.clone(), Arc::clone(&refused_batches), &*environment.offload)
-        };
+        let shared = Arc::default();
+        let host =
+            |directory| HostedDirectory::new(directory, failures.clone(), Arc::clone(&shared), &*environment.offload);
         let directories: Directories = Arc::new(options.directories.into_iter().map(host).collect());
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;
@@ -269,15 +269,18 @@ impl ReplicaManager {
             recovery_threads_per_directory: options.recovery_threads_per_directory.max(1),
             hosted: ArcSwap::default(),
             hosting: PendingPartitions::default(),
-            refused_batches,
+            shared,
+            peers: Arc::clone(&peers),
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
         let FoundFolders { strays, unsigned, replaced } = manager.explain_folders(image).await?;
         manager.forget_clean_shutdowns().await?;
+        manager.hosting.note_strays(strays.iter().map(|(_, topic_partition)| topic_partition.clone()).collect());
         manager.set_strays_aside(strays).await?;
         let interrupted = manager.finish_interrupted_moves(replaced, image).await?;
         manager.host_all(image).await?;
+        manager.vouch_for_segments();
         manager.replace_stale_checkpoints().await;
         manager.sign_folders_in_background(&unsigned, image.metadata_offset());
         manager.remove_leftovers_in_background();
@@ -303,7 +306,15 @@ impl ReplicaManager {
     }
 
     pub(crate) fn refused_batches(&self) -> &Mutex<RefusedBatches> {
-        &self.refused_batches
+        &self.shared.refused_batches
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<SharedState> {
+        &self.shared
+    }
+
+    pub(crate) fn peers(&self) -> &Arc<dyn Peers> {
+        &self.peers
     }
 
     pub(crate) fn log_ends(&self) -> &LogEnds {

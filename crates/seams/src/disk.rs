@@ -110,6 +110,15 @@ pub trait DiskFile: Send + Sync + Debug {
     /// error.
     fn read_in_memory(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
+    /// Like [`Self::read_at`], but reads from the disk and leaves the page cache as it is, if the file system can.
+    /// Afterwards, no other method may read through this handle.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    fn read_past_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position)
+    }
+
     /// Makes all data written so far, and the file size, durable against a crash of the machine. Blocks.
     ///
     /// # Errors

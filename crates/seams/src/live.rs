@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation};
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 use rustix::io::ReadWriteFlags;
 
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
@@ -143,6 +143,19 @@ impl DiskFile for LiveFile {
         })
     }
 
+    fn read_past_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let flags = rustix::fs::fcntl_getfl(&self.0)?;
+        let direct = rustix::fs::fcntl_setfl(&self.0, flags | OFlags::DIRECT).map_err(io::Error::from);
+        match direct.and_then(|()| read_aligned(&self.0, buffer, position)) {
+            // The file system does not support this, or has larger blocks.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                rustix::fs::fcntl_setfl(&self.0, flags - OFlags::DIRECT)?;
+                self.read_at(buffer, position)
+            }
+            read => read,
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
     }
@@ -197,6 +210,23 @@ impl DiskFile for LiveFile {
     fn region_fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }
+}
+
+/// Reads whole pages into aligned memory, as `O_DIRECT` demands, and copies the requested part.
+fn read_aligned(file: &fs::File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    const PAGE_BYTES: usize = 4096;
+    let skipped = (position % PAGE_BYTES as u64) as usize;
+    let size = (skipped + buffer.len()).next_multiple_of(PAGE_BYTES);
+    let mut memory = vec![0; size + PAGE_BYTES];
+    let start = memory.as_ptr().align_offset(PAGE_BYTES);
+    let pages = &mut memory[start..start + size];
+    // Only the end of the file interrupts a read within a page.
+    let read_pages =
+        |rest: &mut [u8], at: u64| if at.is_multiple_of(PAGE_BYTES as u64) { file.read_at(rest, at) } else { Ok(0) };
+    let read = read_fully(pages, position - skipped as u64, read_pages)?;
+    let count = read.saturating_sub(skipped).min(buffer.len());
+    buffer[..count].copy_from_slice(&pages[skipped..skipped + count]);
+    Ok(count)
 }
 
 /// Reads until the buffer is full or the end of the file is reached.

@@ -35,6 +35,8 @@ pub(crate) fn open(
         cleaned_end: directory.cleaned_end(partition),
         clean_shutdown: true,
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
+        has_current_segments: false,
+        has_other_replicas: false,
         producer_budget: None,
         now_ms: LiveClock.now_ms(),
     });

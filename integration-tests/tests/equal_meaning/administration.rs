@@ -123,7 +123,7 @@ impl Administration {
                 let topics =
                     vec![TopicData { topic_id: topic.id.0, partitions: vec![PartitionData { partition_index }] }];
                 let directories = vec![DirectoryData { id: directory(self.below(2)), topics }];
-                kafka.send(m::AssignReplicasToDirsRequest { broker_id, broker_epoch, directories })
+                kafka.send(m::AssignReplicasToDirsRequest { has_lost_end: false, broker_id, broker_epoch, directories })
             }
             13..=24 => self.change_isr(kafka),
             _ => kafka.send(heartbeat),

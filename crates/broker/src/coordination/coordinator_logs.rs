@@ -7,10 +7,11 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dohle_coordinator_runtime::{AppendedRange, LedPartition, LogAccessError, LogBounds, PartitionLogs};
-use dohle_log::{AppendError, ReadError, Waiting};
+use dohle_log::{AppendError, ReadError, Waiting, batch_headers};
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::compression::Compression;
+use dohle_protocol::record_batch::crc_is_right;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_replication::{
@@ -22,6 +23,8 @@ use futures_util::future::BoxFuture;
 
 /// The delay before a read is repeated that failed for lack of open files or memory.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+/// The delay before damaged records are read again.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The hosted partitions of one internal topic.
 #[derive(Debug)]
@@ -116,7 +119,7 @@ fn append_error(error: &ProduceError) -> LogAccessError {
     }
 }
 
-/// Reads up to `max_bytes` of batches, or one that is larger. Blocks.
+/// Reads up to `max_bytes` of batches, or one that is larger, and verifies them. Blocks.
 pub(crate) fn read_records(partition: &Partition, offset: Offset, max_bytes: usize) -> Result<Bytes, PartitionError> {
     let reader = partition.reader();
     let records = reader.read(offset, max_bytes, reader.log_end_offset(), true, Waiting::ForDisk).and_then(|slice| {
@@ -126,7 +129,19 @@ pub(crate) fn read_records(partition: &Partition, offset: Offset, max_bytes: usi
         });
         whole.map_err(|error| reader.slice_error(offset, error))
     });
-    records.map(Bytes::from).map_err(|error| partition.read_error(error))
+    let records = Bytes::from(records.map_err(|error| partition.read_error(error))?);
+    let mut intact_bytes = 0;
+    for header in batch_headers(&records) {
+        if crc_is_right(&records[intact_bytes..intact_bytes + header.size_bytes()]) {
+            intact_bytes += header.size_bytes();
+        } else if intact_bytes > 0 {
+            return Ok(records.slice(..intact_bytes));
+        } else {
+            partition.suspect_damage(offset);
+            return Err(ReadError::Damaged(offset..offset.plus(1)).into());
+        }
+    }
+    Ok(records)
 }
 
 /// Deletes the records before `offset`. Blocks.
@@ -233,11 +248,10 @@ impl PartitionLogs for CoordinatorLogs {
 
     fn read(&self, led: LedPartition, offset: i64, max_bytes: usize) -> BoxFuture<'_, Result<Bytes, LogAccessError>> {
         Box::pin(async move {
-            let partition = self.led_partition(led)?;
             loop {
+                let partition = self.led_partition(led)?;
                 // A load waits for its own disk only.
                 let pool = Arc::clone(&partition.directory().pools().reads);
-                let partition = Arc::clone(&partition);
                 let read = move || read_records(&partition, Offset(offset), max_bytes);
                 match pool.run(read).await {
                     // A coordinator that fails to load stays unavailable, so wait until files can be opened again.
@@ -246,6 +260,8 @@ impl PartitionLogs for CoordinatorLogs {
                     {
                         tokio::time::sleep(SHORTAGE_PAUSE).await;
                     }
+                    // Likewise until the records are repaired or given up, or another replica leads.
+                    Err(PartitionError::Read(ReadError::Damaged(_))) => tokio::time::sleep(DAMAGE_PAUSE).await,
                     other => return other.map_err(|error| access_error(&error)),
                 }
             }

@@ -2,6 +2,7 @@
 //! declares the API key, the versions and what clients need to be allowed ([`Api`]). The handlers for the listeners of
 //! controllers are in [`controller`].
 
+mod accept_loss;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod add_raft_voter;
@@ -15,6 +16,7 @@ mod alter_user_scram_credentials;
 pub(crate) mod api_versions;
 mod authorized_operations;
 mod check_mirror;
+mod check_replicas;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 pub(crate) mod controller;
@@ -33,8 +35,10 @@ mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
 mod describe_clients;
+mod describe_clock;
 mod describe_cluster;
 mod describe_configs;
+mod describe_damage;
 pub(crate) mod describe_delegation_token;
 mod describe_group_lag;
 mod describe_groups;
@@ -62,6 +66,7 @@ mod end_txn;
 mod expire_delegation_token;
 pub(crate) mod fetch;
 mod fetch_log_state;
+mod fetch_repair;
 mod find_coordinator;
 mod get_telemetry_subscriptions;
 mod heartbeat;
@@ -112,25 +117,26 @@ use bytes::Bytes;
 use dohle_config::ServerConfig;
 use dohle_network::Outcome;
 use dohle_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest, AlterClientQuotasRequest,
-    AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
-    AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest, CheckMirrorRequest,
-    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
+    AcceptLossRequest, AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest,
+    AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest,
+    AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
+    CheckMirrorRequest, CheckReplicasRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
+    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupStateRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeClientsRequest, DescribeClockRequest, DescribeClusterRequest, DescribeConfigsRequest,
+    DescribeDamageRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
     DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeMirrorsRequest,
     DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
     DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest, DescribeRebalancesRequest,
     DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
     DescribeStrayPartitionsRequest, DescribeTopicPartitionsRequest, DescribeTrafficRequest,
     DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
-    ExpireDelegationTokenRequest, FetchLogStateRequest, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest,
-    HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, InitializeShareGroupStateRequest,
-    JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
-    ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, PushTelemetryRequest,
+    ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
+    GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
+    InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
+    ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, PushTelemetryRequest,
     ReadShareGroupStateRequest, ReadShareGroupStateSummaryRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
     RestoreTopicRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareAcknowledgeRequest,
     ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
@@ -258,6 +264,11 @@ handlers! {
     describe_groups: DescribeGroupsRequest,
     describe_lag: DescribeLagRequest,
     fetch_log_state: FetchLogStateRequest,
+    accept_loss: AcceptLossRequest,
+    check_replicas: CheckReplicasRequest,
+    describe_clock: DescribeClockRequest,
+    describe_damage: DescribeDamageRequest,
+    fetch_repair: FetchRepairRequest,
     describe_lag_history: DescribeLagHistoryRequest,
     describe_log_dirs: DescribeLogDirsRequest,
     describe_mirrors: DescribeMirrorsRequest,

@@ -137,6 +137,14 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
     values.by_label(&DIRECTORY_FREE, online().map(|it| (path(it), it.recent_space().usable_bytes)));
     values.by_label(&DIRECTORY_FULL, online().map(|it| (path(it), it.is_almost_full())));
     values.by_label(&DIRECTORY_TRUNCATED, online().map(|it| (path(it), it.truncated_bytes())));
+    let check_age = |it: &Arc<HostedDirectory>| Some((path(it), replicas.last_check_age(it)?.as_secs()));
+    values.by_label(&DIRECTORY_CHECK_AGE, online().filter_map(check_age));
+    let damage = replicas.damage();
+    values.set(&DAMAGED_REPLICAS, damage.chunk_by(|a, b| a.topic_partition == b.topic_partition).count());
+    let lost = damage.iter().filter(|report| report.prospect.is_final());
+    values.set(&LOST_OFFSETS, lost.map(|report| report.offsets.end.0.abs_diff(report.offsets.start.0)).sum::<u64>());
+    values.set(&REPAIRED_SEGMENTS, replicas.repaired_segments());
+    values.set(&CLOCK_LEAD, replicas.clock_lead().map_or(0, |lead| lead.as_secs()));
     let failed = replicas.partitions().iter().filter(|partition| partition.directory().failure().is_some()).count();
     values.set(&OFFLINE_REPLICAS, failed);
 }

@@ -61,6 +61,7 @@ use crate::node::listeners::{ListenError, Listeners};
 use crate::node::load_reports::report_load;
 use crate::node::publisher::MetadataPublisher;
 use crate::node::removed_directories::{self, RemovedDirectory};
+use crate::node::replica_directories::report_shortened;
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::records::large_batches::LargeBatchValidator;
 use crate::settings::sasl::SaslConfigError;
@@ -157,6 +158,7 @@ impl BrokerRole {
         replicas.set_throttled_rates(&effective.load());
         replicas.set_followers_skip_uploaded(&effective.load());
         lifecycle.directories_cordoned(replicas.cordoned_directories());
+        report_shortened(&peers.controller, broker_epoch, &replicas, &image).await;
 
         let (outbox, outgoing_markers) = Outbox::new();
         let (published_sender, published) = watch::channel(offset);

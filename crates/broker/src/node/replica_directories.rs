@@ -12,7 +12,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::AssignReplicasToDirsRequest;
 use dohle_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use dohle_quorum::ControllerHandle;
-use dohle_replication::ReplicaManager;
+use dohle_replication::{ReplicaManager, ShortenedReplicas};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -76,6 +76,30 @@ impl ReplicaDirectories {
     }
 }
 
+/// Tells the controller which replicas have lost synced records at their end, and waits until it knows. They would
+/// otherwise be elected once this broker is unfenced, and the complete replicas would truncate their logs.
+pub(crate) async fn report_shortened(
+    controller: &ControllerHandle,
+    broker_epoch: BrokerEpoch,
+    replicas: &ReplicaManager,
+    image: &Image,
+) {
+    let ShortenedReplicas { emptied, truncated } = replicas.shortened_replicas(image);
+    for (keys, has_lost_end) in [(emptied, false), (truncated, true)] {
+        let lost: Vec<_> = keys.into_iter().map(|(topic, index)| (DirectoryId::LOST, topic, index)).collect();
+        for chunk in lost.chunks(REPLICAS_MAX) {
+            let request =
+                AssignReplicasToDirsRequest { has_lost_end, ..request(replicas.node_id(), broker_epoch, chunk) };
+            // A controller that knows no log directories can do nothing about it.
+            let final_codes = [ErrorCode::None, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
+            while !controller.ask(request.clone()).await.is_ok_and(|it| final_codes.contains(&it.error_code)) {
+                tracing::debug!("cannot report replicas that have lost records yet; retrying");
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
 fn request(broker: BrokerId, epoch: BrokerEpoch, replicas: &[DirectoryAssignment]) -> AssignReplicasToDirsRequest {
     let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<PartitionData>>> = BTreeMap::new();
     for (directory, topic, index) in replicas {
@@ -86,5 +110,6 @@ fn request(broker: BrokerId, epoch: BrokerEpoch, replicas: &[DirectoryAssignment
     let directories = directories
         .into_iter()
         .map(|(id, topics)| DirectoryData { id: id.0, topics: topics.into_iter().map(topic).collect() });
-    AssignReplicasToDirsRequest { broker_id: broker.0, broker_epoch: epoch.0, directories: directories.collect() }
+    let directories = directories.collect();
+    AssignReplicasToDirsRequest { broker_id: broker.0, broker_epoch: epoch.0, directories, has_lost_end: false }
 }

@@ -11,11 +11,12 @@ use dohle_model::{BrokerEpoch, BrokerId};
 use dohle_network::{CallError, Client};
 use dohle_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AlterPartitionRequest, AlterPartitionResponse,
-    DescribeLagRequest, DescribeLagResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest, FetchResponse,
-    ListOffsetsRequest, ListOffsetsResponse, ProduceRequest, ProduceResponse, SyncMirrorRequest, SyncMirrorResponse,
-    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    DescribeClockRequest, DescribeLagRequest, DescribeLagResponse, FetchLogStateRequest, FetchLogStateResponse,
+    FetchRepairRequest, FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ProduceRequest, ProduceResponse, SyncMirrorRequest, SyncMirrorResponse, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
 };
-use dohle_protocol::{ApiKey, Request};
+use dohle_protocol::{ApiKey, ErrorCode, Request};
 use dohle_quorum::{ControllerHandle, ControllerKind};
 use dohle_replication::{PeerError, Peers};
 use dohle_seams::workers::rescuable;
@@ -39,6 +40,7 @@ const VERIFICATION_LANE: usize = usize::MAX - 2;
 const DEAD_LETTER_LANE: usize = usize::MAX - 3;
 const SHARE_STATE_LANE: usize = usize::MAX - 4;
 const MIRROR_LANE: usize = usize::MAX - 5;
+const REPAIR_LANE: usize = usize::MAX - 6;
 
 /// The way to other brokers: their listener for each other.
 #[derive(Clone, Debug)]
@@ -288,6 +290,26 @@ impl Peers for BrokerConnections {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<FetchLogStateResponse, PeerError>> {
         Box::pin(async move { self.call(leader, lane, &request, deadline).await })
+    }
+
+    fn fetch_repair(
+        &self,
+        broker: BrokerId,
+        request: FetchRepairRequest,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>> {
+        Box::pin(async move { self.call(broker, REPAIR_LANE, &request, deadline).await })
+    }
+
+    fn time_ms(&self, broker: BrokerId, deadline: Instant) -> BoxFuture<'_, Result<i64, PeerError>> {
+        Box::pin(async move {
+            let request = DescribeClockRequest { broker_id: self.node_id.0 };
+            let response = self.call(broker, REPAIR_LANE, &request, deadline).await?;
+            let is_answered = response.error_code == ErrorCode::None.code();
+            is_answered
+                .then_some(response.time_ms)
+                .ok_or_else(|| PeerError(format!("broker {broker} refuses its time")))
+        })
     }
 
     fn alter_partition(

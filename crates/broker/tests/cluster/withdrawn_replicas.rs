@@ -9,7 +9,7 @@ use dohle_seams::Disk;
 use tokio::time::{Instant, timeout};
 
 use crate::replication::{PARTITIONS, ask_for_leaders, cluster_heals, create_topic, produce};
-use crate::world::Cluster;
+use crate::world::{Cluster, connect};
 
 /// Appends a value to each partition. Returns the longest time that one has taken.
 async fn append_to_all(network: &Arc<SimulatedNetwork>, value: &str) -> Duration {
@@ -50,7 +50,7 @@ fn almost_full_disk_delays_no_partition_that_has_other_replicas() {
 }
 
 #[test]
-fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_its_retention_makes_room() {
+fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_retention_makes_room() {
     let mut cluster = Cluster::with_settings(1, 3, "log.retention.check.interval.ms=1000\nlog.retention.ms=-1\n");
     cluster.start(&[1, 2, 3]);
     let network = Arc::clone(&cluster.network);
@@ -69,10 +69,14 @@ fn rolling_restart_stops_at_a_full_broker_that_producers_need_until_its_retentio
         assert!(!cluster.has_caught_up(3), "the next restart would leave one in-sync replica");
     }
 
-    // Only this broker has the new retention so far.
-    cluster.stop(3);
-    cluster.reconfigure(3, "log.retention.ms=1\nlog.segment.delete.delay.ms=0\n");
-    cluster.start(&[3]);
+    // The leaders expire the records, and this follower adopts their starts although it fetches nothing.
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 1).await.unwrap();
+        for (name, value) in [("file.delete.delay.ms", "0"), ("retention.ms", "1")] {
+            assert_eq!(client.set_config(2, "orders", name, value).await.unwrap(), None);
+        }
+    });
     cluster.wait_until("the broker has made room", |cluster| cluster.has_caught_up(3));
     cluster_heals(&mut cluster);
 }

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use dohle_client::admin::{BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted};
+use dohle_client::admin::{
+    BrokerCondition, ClusterHealth, ControllerState, Finding, LogDirDescription, counted, rounded_time,
+};
 use dohle_model::readable::size;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 
@@ -31,6 +33,12 @@ pub(super) fn report(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, wa
     let _ = writeln!(text, " in {}", counted(cluster.topics, "topic"));
     if let unknown @ 1.. = cluster.unknown_partition_count() {
         let _ = writeln!(text, "the leaders and the in-sync replicas of {} are unknown", counted(unknown, "partition"));
+    }
+    if let Some(age) = cluster.damage.last_check_age() {
+        let _ = writeln!(text, "the oldest check of all segments on a broker ended {} ago", rounded_time(age));
+    }
+    if let repaired @ 1.. = cluster.damage.repaired_segments() {
+        let _ = writeln!(text, "the brokers have repaired {} since they started", counted(repaired, "segment"));
     }
     let mut groups = BTreeMap::<&str, usize>::new();
     for (state, number) in
@@ -224,8 +232,8 @@ pub(super) mod tests {
 
     use dohle_client::admin::mirrors::Mirrors;
     use dohle_client::admin::{
-        BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, HiddenPart, PartitionHealth, QuorumInfo,
-        RemoteStorage, ReplicaInfo, ReplicaState,
+        BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterDamage, HiddenPart, PartitionHealth,
+        QuorumInfo, RemoteStorage, ReplicaInfo, ReplicaState,
     };
     use dohle_client::{ClientError, Node};
     use dohle_protocol::ErrorCode;
@@ -274,6 +282,7 @@ pub(super) mod tests {
             silent_on_transactions: Vec::new(),
             remote_storage: RemoteStorage::default(),
             mirrors: Mirrors::default(),
+            damage: ClusterDamage::default(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
             hidden: BTreeSet::new(),
         }

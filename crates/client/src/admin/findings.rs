@@ -5,15 +5,20 @@ mod cluster;
 mod codes;
 
 use std::fmt;
+use std::time::Duration;
 
 pub(super) use self::cluster::racks;
 pub use self::cluster::{ControllerState, ReplicaCounts};
 pub use self::codes::{FindingCode, Severity};
-use super::{BrokerRequirement, LagFinding, MirrorFinding, NotReadyCause, OpenTransaction, TieringFinding, counted};
+use super::damage::some_of;
+use super::{
+    BrokerRequirement, DamagedRecords, LagFinding, MirrorFinding, NotReadyCause, OpenTransaction, TieringFinding,
+    counted, rounded_time,
+};
 use crate::fetcher::PartitionName;
 
 /// The number of partitions or transactions that a finding names.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
 
 /// Something that an operator should know about a cluster. It is displayed as one line without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +71,17 @@ pub enum Finding {
     UnderMinIsr(AffectedPartitions),
     /// These partitions have enough in-sync replicas, but not all.
     UnderReplicated(AffectedPartitions),
+    /// No replica can provide these records.
+    RecordsLost(Vec<DamagedRecords>),
+    /// Replicas lack these records, which others have or may have.
+    ReplicasDamaged(Vec<DamagedRecords>),
+    /// The clock of a broker is far ahead of most others.
+    ClockAhead {
+        /// Its id.
+        broker: i32,
+        /// By how much.
+        lead: Duration,
+    },
     /// The loss of one rack would leave these partitions fewer replicas than `min.insync.replicas`, although other
     /// brokers would not.
     BadlySpread(AffectedPartitions),
@@ -148,6 +164,8 @@ pub enum Subject<'a> {
     Topics(&'a [String]),
     /// Some partitions.
     Partitions(&'a AffectedPartitions),
+    /// Some records of replicas.
+    Records(&'a [DamagedRecords]),
     /// Some transactions.
     Transactions(&'a [OpenTransaction]),
     /// The group with this id.
@@ -180,6 +198,9 @@ impl Finding {
             Self::NoLeader(_) => FindingCode::NoLeader,
             Self::UnderMinIsr(_) => FindingCode::UnderMinIsr,
             Self::UnderReplicated(_) => FindingCode::UnderReplicated,
+            Self::RecordsLost(_) => FindingCode::RecordsLost,
+            Self::ReplicasDamaged(_) => FindingCode::ReplicaDamaged,
+            Self::ClockAhead { .. } => FindingCode::ClockAhead,
             Self::BadlySpread(_) => FindingCode::RacksBadlyUsed,
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
@@ -209,6 +230,7 @@ impl Finding {
             Self::NoActiveController { .. } | Self::TooFewBrokers { .. } => Subject::Cluster,
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
+            | Self::ClockAhead { broker, .. }
             | Self::TransactionsUnknown { broker, .. }
             | Self::ShareGroupsUnknown { broker } => Subject::Brokers(std::slice::from_ref(broker)),
             Self::BrokersUnreachable { brokers, .. } => Subject::Brokers(brokers),
@@ -222,6 +244,7 @@ impl Finding {
             | Self::UnderReplicated(partitions)
             | Self::BadlySpread(partitions)
             | Self::DependsOnOneRack(partitions) => Subject::Partitions(partitions),
+            Self::RecordsLost(records) | Self::ReplicasDamaged(records) => Subject::Records(records),
             Self::TransactionsStuck(transactions) => Subject::Transactions(transactions),
             Self::WrongDeadLetterTopic { group, .. }
             | Self::ShareGroupBlocked { group, .. }
@@ -261,6 +284,15 @@ impl Finding {
                 "Bring the other replicas back in sync. Lowering min.insync.replicas risks records."
             }
             Self::UnderReplicated(_) => "Stop no other broker until these replicas have caught up.",
+            Self::RecordsLost(_) => {
+                "Unless you can restore a replica from a backup, give them up with `dohle recover accept-loss --topic TOPIC`."
+            }
+            Self::ReplicasDamaged(_) => {
+                "The broker fetches them from another replica. Start all brokers of the partition, and check the disk."
+            }
+            Self::ClockAhead { .. } => {
+                "Correct the clock that is wrong. Until then, this broker deletes nothing by time."
+            }
             Self::BadlySpread(_) => "`dohle rebalance` spreads their replicas over the racks.",
             Self::TransactionsStuck(_) => {
                 "`dohle status transactions` names the partitions. If they are all in sync, restart the coordinator, \
@@ -316,6 +348,11 @@ impl fmt::Display for Finding {
             Self::NoLeader(partitions) => write!(f, "no leader for {partitions}"),
             Self::UnderMinIsr(partitions) => write!(f, "too few in-sync replicas for acks=all in {partitions}"),
             Self::UnderReplicated(partitions) => write!(f, "replicas out of sync in {partitions}"),
+            Self::RecordsLost(records) => write!(f, "no replica can provide {}", some_of(records)),
+            Self::ReplicasDamaged(records) => write!(f, "damaged records await their repair: {}", some_of(records)),
+            Self::ClockAhead { broker, lead } => {
+                write!(f, "the clock of broker {broker} is {} ahead of most other brokers'", rounded_time(*lead))
+            }
             Self::BadlySpread(partitions) => write!(f, "the loss of one rack would stop {partitions}"),
             Self::TransactionsStuck(transactions) => {
                 let named = transactions.iter().take(NAMED_MAX).map(|OpenTransaction { id, description, .. }| {

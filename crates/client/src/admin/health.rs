@@ -7,17 +7,17 @@ use dohle_balancer::Racks;
 use dohle_model::BrokerId;
 use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use dohle_protocol::messages::{
-    DescribeMirrorsResponse, DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest,
+    DescribeDamageResponse, DescribeMirrorsResponse, DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest,
 };
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 
 use super::findings::racks;
 use super::mirrors::Mirrors;
 use super::{
-    Admin, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Liveness, LogDirDescription, NotReadyCause,
-    OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers, only,
+    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Liveness, LogDirDescription,
+    NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
@@ -66,6 +66,8 @@ pub struct ClusterHealth {
     pub remote_storage: RemoteStorage,
     /// The mirrors, as the brokers that have answered know them.
     pub mirrors: Mirrors,
+    /// The damaged records and the checks of the brokers that have answered.
+    pub damage: ClusterDamage,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
     /// What the client may not see.
@@ -157,6 +159,7 @@ struct BrokerAnswers {
     has_share_groups: bool,
     remote_storage: DescribeRemoteStorageResponse,
     mirrors: Option<DescribeMirrorsResponse>,
+    damage: Option<DescribeDamageResponse>,
     waiting_streams_groups: Vec<String>,
 }
 
@@ -168,7 +171,7 @@ enum Detail {
 }
 
 impl Admin {
-    /// Asks each broker once, with eight requests, and one more for streams groups that are not ready.
+    /// Asks each broker once, with nine requests, and one more for streams groups that are not ready.
     /// Watches the transactions that are ending for up to five seconds.
     /// Reports the brokers that do not answer, and fails only if the first one does not.
     pub async fn describe_health(&self) -> Result<ClusterHealth, ClientError> {
@@ -206,11 +209,15 @@ impl Admin {
         let pending: Vec<_> = REQUIREMENTS.into_iter().filter(|(.., topic)| !topic.is_some_and(is_settled)).collect();
         let (mut brokers, mut requirements, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
         let (mut remote_storage, mut mirrors) = (RemoteStorage::default(), Vec::new());
+        let mut damage = ClusterDamage::default();
         for (node, answers) in examined {
             let state = answers.map(|answers| {
                 hidden.extend(answers.hidden);
                 remote_storage.add(node.id, answers.remote_storage);
                 mirrors.extend(answers.mirrors);
+                if let Some(response) = answers.damage {
+                    damage.add(node.id, response);
+                }
                 waiting.extend(answers.waiting_streams_groups);
                 requirements.extend(pending.iter().filter_map(|(property, consequence, _)| {
                     Some(BrokerRequirement { consequence, property, brokers: number(&answers.configs, property)? })
@@ -233,6 +240,7 @@ impl Admin {
             silent_on_transactions: Vec::new(),
             remote_storage,
             mirrors: Mirrors::merge(mirrors),
+            damage,
             requirements,
             hidden,
         };
@@ -296,7 +304,9 @@ impl Admin {
             Detail::Brief => self.describe_disks_of(id).await,
         };
         answers.state.log_dirs = visible(log_dirs, HiddenPart::LogDirs, &mut answers.hidden)?.unwrap_or_default();
-        let (remote_storage, mirrors) = join(self.remote_storage_of(id), self.mirrors_of(id)).await;
+        let (remote_storage, mirrors, damage) =
+            join3(self.remote_storage_of(id), self.mirrors_of(id), self.damage_of(id)).await;
+        answers.damage = visible(damage, HiddenPart::LogDirs, &mut answers.hidden)?.flatten();
         answers.remote_storage = remote_storage?;
         answers.mirrors = visible(mirrors, HiddenPart::Mirrors, &mut answers.hidden)?;
         // Without a permission, this lists fewer groups.

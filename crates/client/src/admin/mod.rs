@@ -12,6 +12,7 @@ pub mod balance;
 mod clients;
 mod cluster;
 mod configs;
+mod damage;
 mod dead_letters;
 mod delegation_tokens;
 mod elections;
@@ -66,6 +67,7 @@ pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
     ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
 };
+pub use self::damage::{BrokerChecks, ClusterDamage, DamagedRecords};
 pub use self::dead_letters::{
     DeadLetter, DeadLetterLimits, DeadLetters, InvalidRecordName, LetterContent, LetterState, RecordName, Resent,
     SkippedLetter,

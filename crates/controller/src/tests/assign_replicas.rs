@@ -36,7 +36,7 @@ pub(super) fn assign(
     let topic_id = topic.unwrap_or_else(|| cluster.committed.topic("t").unwrap().id.0);
     let partitions = vec![PartitionData { partition_index: index }];
     let directories = vec![DirectoryData { id: directory, topics: vec![TopicData { topic_id, partitions }] }];
-    let request = AssignReplicasToDirsRequest { broker_id: 1, broker_epoch: epoch, directories };
+    let request = AssignReplicasToDirsRequest { has_lost_end: false, broker_id: 1, broker_epoch: epoch, directories };
     let response = cluster.controller.assign_replicas_to_dirs(&request);
     cluster.commit();
     let partition = response.directories.first().map(|directory| directory.topics[0].partitions[0].error_code);
@@ -48,6 +48,7 @@ pub(super) fn lose_log(cluster: &mut Cluster, broker_id: i32) {
     let topic_id = cluster.committed.topic("t").unwrap().id.0;
     let topics = vec![TopicData { topic_id, partitions: vec![PartitionData { partition_index: 0 }] }];
     cluster.controller.assign_replicas_to_dirs(&AssignReplicasToDirsRequest {
+        has_lost_end: false,
         broker_id,
         broker_epoch: cluster.committed.broker(BrokerId(broker_id)).unwrap().epoch.0,
         directories: vec![DirectoryData { id: DirectoryId::LOST.0, topics }],

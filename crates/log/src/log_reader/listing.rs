@@ -76,10 +76,11 @@ impl LogReader {
         query: &BatchQuery,
         waiting: Waiting,
     ) -> Result<(LogSlice, Vec<ListedBatch>), ReadError> {
-        let BatchQuery { offset, upper_bound, max_bytes, at_least_one_batch, .. } = *query;
-        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, waiting };
+        let BatchQuery { offset, upper_bound, max_bytes, at_least_one_batch, marks_aborted: skips_aborted, .. } =
+            *query;
+        let wanted = ReadOptions { offset, max_bytes, upper_bound, at_least_one_batch, skips_aborted, waiting };
         Self::unless_deleted(|| {
-            let LocatedRange { slice, segments, place } = self.try_read(wanted)?;
+            let LocatedRange { slice, segments, place, .. } = self.try_read(wanted)?;
             if slice.size_bytes == 0 {
                 return Ok((slice, Vec::new()));
             }

@@ -126,8 +126,9 @@ impl PartitionLog {
         write_start(&self.folder, state.log_start_offset)?;
         // This decides: a start that finds no segment discards the other files.
         self.folder.disk.replace_file(&self.folder.file(offset, "log"), &markers)?;
+        let offsets = offset..Offset(i64::MAX);
         let (segment, _) =
-            Segment::recover(&self.folder, offset, offset, self.index_bytes(), self.index_interval_bytes(), now_ms)?;
+            Segment::recover(&self.folder, offsets, offset, self.index_bytes(), self.index_interval_bytes(), now_ms)?;
         let end = segment.next_offset();
         self.forget_content(offset);
         self.names_changed = true;

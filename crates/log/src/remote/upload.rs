@@ -23,6 +23,8 @@ pub struct SealedSegment {
     at: usize,
     /// The offsets that it covers.
     pub offsets: Range<Offset>,
+    /// Whether it has records that another replica may still have to provide.
+    is_damaged: bool,
 }
 
 /// Whole batches, which have been verified.
@@ -66,7 +68,8 @@ impl LogReader {
     pub fn sealed_segment(&self, offset: Offset) -> Option<SealedSegment> {
         let segments = self.segments.load_full();
         let at = segments.partition_point(|segment| segment.base_offset() <= offset).checked_sub(1)?;
-        Some(SealedSegment { offsets: offset..segments.get(at + 1)?.base_offset(), segments, at })
+        let offsets = offset..segments.get(at + 1)?.base_offset();
+        Some(SealedSegment { is_damaged: self.has_unreadable_in(&offsets), offsets, segments, at })
     }
 
     /// Measures the local records from `offset` on.
@@ -120,6 +123,9 @@ impl SealedSegment {
 
     fn read_chunk(&self, offset: Offset, max_bytes: usize) -> io::Result<ChunkContent> {
         let segment = self.segment();
+        if self.is_damaged {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the segment is damaged, and awaits its repair"));
+        }
         let Some(first) = segment.find(offset, Waiting::ForDisk)? else {
             return Ok(ChunkContent {
                 bytes: Bytes::new(),

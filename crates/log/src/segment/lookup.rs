@@ -63,14 +63,16 @@ impl Segment {
         if offset >= self.next_offset() {
             return Ok(None);
         }
-        let (before, behind) = {
+        let (before, behind, is_intact) = {
             let inner = self.inner.read();
             if inner.tail.front().is_some_and(|first| first.base_offset <= offset) {
                 let at = inner.tail.partition_point(|batch| batch.last_offset < offset);
                 return Ok(inner.tail.get(at).copied());
             }
             let relative = offset.0.saturating_sub(self.base_offset.0).clamp(0, RELATIVE_MAX);
-            inner.index.positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?
+            let (before, behind) =
+                inner.index.positions_around(u32::try_from(relative).expect("31 bits fit"), waiting)?;
+            (before, behind, inner.corrupt.is_none())
         };
         // Large batches are all indexed, so `offset` is often in the batch of the next index entry. For a reader that
         // continues where it stopped, a single read is enough.
@@ -82,8 +84,8 @@ impl Segment {
         }
         let mut is_first = true;
         let wanted = |batch: &BatchPosition| {
-            // An entry points to the batch with its offset.
-            if std::mem::take(&mut is_first) && before > 0 && batch.base_offset > offset {
+            // An entry points to the batch with its offset, unless that has been skipped.
+            if std::mem::take(&mut is_first) && before > 0 && is_intact && batch.base_offset > offset {
                 return Err(IndexDamage);
             }
             Ok(batch.last_offset >= offset)
@@ -95,6 +97,21 @@ impl Segment {
             }
             other => Ok(other?),
         }
+    }
+
+    /// Returns the position of a batch that ends before `offset`, or 0. Blocks.
+    pub(crate) fn position_before(&self, offset: Offset) -> io::Result<u64> {
+        let last = offset.0.saturating_sub(self.base_offset.0).saturating_sub(1).clamp(0, RELATIVE_MAX);
+        let last = u32::try_from(last).expect("31 bits fit");
+        let (position, _) = self.inner.read().index.positions_around(last, Waiting::ForDisk)?;
+        Ok(position.into())
+    }
+
+    /// Returns the position at which the first corrupt bytes after `position` begin, or else the largest one.
+    pub(crate) fn intact_end(&self, position: u64) -> u64 {
+        let inner = self.inner.read();
+        let mut starts = inner.corrupt.as_deref().unwrap_or_default().iter().map(|place| place.bytes.start);
+        starts.find(|start| *start >= position).unwrap_or(u64::MAX)
     }
 
     /// Calls `visit` with the batches from `position` on, until it returns false. Returns false without a call if their
@@ -134,8 +151,10 @@ impl Segment {
 
     /// Returns the batch at `position`, or `None` if there is no valid header.
     fn batch_at(&self, position: u64, waiting: Waiting) -> io::Result<Option<BatchPosition>> {
-        let mut walk = BatchWalk::new(self.file()?, position, self.size_bytes(), LOOKUP_BYTES).waiting(waiting);
-        Ok(walk.header()?.map(|header| BatchPosition::new(&header, position)))
+        let corrupt = self.inner.read().corrupt.clone();
+        let walk = BatchWalk::new(self.file()?, position, self.size_bytes(), LOOKUP_BYTES);
+        let mut walk = walk.waiting(waiting).skipping(corrupt);
+        Ok(walk.header()?.map(|header| BatchPosition::new(&header, walk.position())))
     }
 
     /// Returns the first batch from `position` on for which `wanted` is true. `position` comes from the index, or is 0.
@@ -149,7 +168,9 @@ impl Segment {
     ) -> Result<Option<BatchPosition>, ScanError> {
         let end = self.size_bytes();
         let file = self.file()?;
-        let mut walk = BatchWalk::new(Arc::clone(&file), position, end, LOOKUP_BYTES).waiting(waiting);
+        let corrupt = self.inner.read().corrupt.clone();
+        let mut walk =
+            BatchWalk::new(Arc::clone(&file), position, end, LOOKUP_BYTES).waiting(waiting).skipping(corrupt);
         let mut previous = (position, self.base_offset);
         loop {
             let Some(header) = walk.header()? else {

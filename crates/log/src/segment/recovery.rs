@@ -9,7 +9,7 @@ use dohle_model::Offset;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::{DiskFile, Fault, OpenMode};
 
-use super::{BatchPosition, RELATIVE_MAX, Segment, invalid_batch};
+use super::{BatchPosition, CorruptRange, RELATIVE_MAX, Segment, SegmentScan, invalid_batch};
 use crate::batch_search::find_valid_batch;
 use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
 use crate::folder::{FileRole, Folder};
@@ -35,14 +35,6 @@ pub(crate) struct RecoveryResult {
     pub(crate) kept: Option<QuarantinedData>,
     /// Damaged places that were once durable. The batches after them remain in the log.
     pub(crate) damaged: Vec<CorruptRange>,
-}
-
-/// Bytes without a valid batch between others.
-#[derive(Clone, Debug)]
-pub(crate) struct CorruptRange {
-    pub(crate) bytes: Range<u64>,
-    /// The offsets that may have been there.
-    pub(crate) offsets: Range<Offset>,
 }
 
 /// Returns the damaged place at the start of `bytes`, up to the next valid batch. `None` if there is none.
@@ -113,7 +105,8 @@ impl Segment {
         inner.tail.clear();
         inner.bytes_since_index_entry = 0;
         let indexed = inner.index.last_offset();
-        let mut walk = BatchWalk::new(file, indexed.map_or(0, |(_, position)| position.into()), size, SWEEP_BYTES);
+        let position = indexed.map_or(0, |(_, position)| position.into());
+        let mut walk = BatchWalk::new(file, position, size, SWEEP_BYTES).skipping(inner.corrupt.clone());
         let mut next_offset = self.base_offset.0;
         while let Some(header) = walk.header()? {
             let batch = BatchPosition::new(&header, walk.position());
@@ -129,75 +122,64 @@ impl Segment {
         if walk.position() < size {
             return Ok(None);
         }
-        self.next_offset.store(next_offset, Ordering::Release);
+        let corrupt_end = inner.corrupt.as_deref().and_then(<[_]>::last).map_or(0, |place| place.offsets.end.0);
+        self.next_offset.store(next_offset.max(corrupt_end), Ordering::Release);
         self.durable.store(false, Ordering::Release);
         Ok(Some(()))
     }
 
     /// Reads and verifies all batches, rebuilds the indexes, and truncates the file after the last valid batch. Below
     /// `trusted_below`, data was once durable: if it is damaged, the disk has failed, and the batches after it are
-    /// kept in place. The segment remains unsealed.
+    /// kept in place. `offsets` ends where the segment is known to end, or else at the largest offset. The segment
+    /// remains unsealed.
     pub(crate) fn recover(
         folder: &Arc<Folder>,
-        base_offset: Offset,
+        offsets: Range<Offset>,
         trusted_below: Offset,
         index_size_bytes: usize,
         index_interval_bytes: usize,
         now_ms: i64,
     ) -> io::Result<(Self, RecoveryResult)> {
+        let base_offset = offsets.start;
         let file = folder.disk.open(&folder.file(base_offset, "log"), OpenMode::ReadWrite)?;
         let size = file.size_bytes()?;
         let index = SegmentIndex::create(folder, base_offset, index_size_bytes, FileRole::Current)?;
         folder.remove_if_there(&folder.file(base_offset, "txnindex"))?;
         let segment = Self::new(folder, base_offset, index, now_ms);
         let mut recovered = RecoveryResult::default();
-        let mut walk = BatchWalk::new(Arc::clone(&file), 0, size, SWEEP_BYTES);
-        let mut next_offset = base_offset.0;
+        let mut scan = SegmentScan::new(Arc::clone(&file), 0..size, offsets);
         loop {
-            let valid = match walk.header()? {
-                Some(header) => {
-                    let batch = BatchPosition::new(&header, walk.position());
-                    let fits = header.base_offset >= next_offset
-                        && segment.relative(batch.last_offset).is_some()
-                        && i64::try_from(batch.position).is_ok_and(|position| position <= RELATIVE_MAX);
-                    let is_right = fits && walk.batch(&header)?.is_some_and(crc_is_right);
-                    is_right.then_some((header, batch))
-                }
-                None => None,
-            };
-            let Some((header, batch)) = valid else {
-                if Offset(next_offset) >= trusted_below {
+            let Some(header) = scan.intact_batch()? else {
+                if scan.next_offset() >= trusted_below {
                     break;
                 }
-                let bytes = walk.position()..size;
-                let Some(place) = damage_at(&file, bytes, Offset(next_offset), base_offset)? else { break };
-                walk.seek(place.bytes.end);
-                next_offset = place.offsets.end.0;
+                let Some(place) = scan.skip_to_next_batch()? else { break };
                 recovered.damaged.push(place);
                 continue;
             };
-            segment.append(&[batch], index_interval_bytes);
-            recovered.has_gaps |= follows_gap(&header, Offset(next_offset));
+            segment.append(&[BatchPosition::new(&header, scan.position())], index_interval_bytes);
+            recovered.has_gaps |= follows_gap(&header, scan.next_offset());
             if header.is_control() && header.has_producer_id() {
                 // Which transaction the marker ends depends on the batches before this segment.
                 segment.inner.write().transactions = None;
             }
-            next_offset = batch.last_offset.0 + 1;
             let epoch = header.partition_leader_epoch;
             if recovered.epochs.last().is_none_or(|(latest, _)| *latest < epoch) {
                 recovered.epochs.push((epoch, header.base_offset));
             }
-            walk.advance(&header);
+            scan.advance(&header);
         }
-        if walk.position() < size {
-            recovered.cut_bytes = size - walk.position();
-            recovered.kept = kept_aside::copy_end(folder, &file, walk.position(), base_offset, Offset(next_offset))?;
-            file.set_size(walk.position())?;
+        let end = scan.position();
+        if end < size {
+            recovered.cut_bytes = size - end;
+            recovered.kept = kept_aside::copy_end(folder, &file, end, base_offset, scan.next_offset())?;
+            file.set_size(end)?;
             // Otherwise the truncated data might reappear after later writes.
             file.sync()?;
         }
+        segment.set_corrupt_ranges(&recovered.damaged);
         segment.inner.write().index.write(true)?;
-        segment.publish(walk.position());
+        segment.publish(end);
         Ok((segment, recovered))
     }
 
@@ -272,7 +254,8 @@ impl Segment {
         mut see: impl FnMut(&BatchHeader, &mut BatchWalk) -> io::Result<()>,
     ) -> io::Result<()> {
         let file = self.file()?;
-        let mut walk = BatchWalk::new(Arc::clone(&file), start, end, SWEEP_BYTES);
+        let corrupt = self.inner.read().corrupt.clone();
+        let mut walk = BatchWalk::new(Arc::clone(&file), start, end, SWEEP_BYTES).skipping(corrupt);
         let mut next_offset = self.base_offset;
         loop {
             if let Some(header) = walk.header()? {
@@ -298,12 +281,11 @@ impl Segment {
 
     /// Returns the end of the last batch that lies wholly before `offset`, or the base offset if there is none. Blocks.
     pub(crate) fn end_before(&self, offset: Offset) -> io::Result<Offset> {
-        let last = offset.0.saturating_sub(self.base_offset.0).saturating_sub(1).clamp(0, RELATIVE_MAX);
-        let last = u32::try_from(last).expect("31 bits fit");
-        let (from, _) = self.inner.read().index.positions_around(last, Waiting::ForDisk)?;
+        // The indexed batch may be corrupt.
+        let from = if self.corrupt_ranges().is_empty() { self.position_before(offset)? } else { 0 };
         let to = self.find(offset, Waiting::ForDisk)?.map_or(self.size_bytes(), |batch| batch.position);
         let mut end = self.base_offset;
-        self.sweep(u64::from(from)..to, |header, _| {
+        self.sweep(from..to, |header, _| {
             end = Offset(header.last_offset() + 1);
             Ok(())
         })?;
@@ -312,17 +294,22 @@ impl Segment {
 
     /// Removes everything from `offset` on, which is a result of [`Self::end_before`]. The segment must be unsealed.
     pub(crate) fn truncate_to(&self, offset: Offset) -> io::Result<()> {
-        let Some(batch) = self.find(offset, Waiting::ForDisk)? else { return Ok(()) };
-        let (Some(relative), Ok(position)) = (self.relative(batch.base_offset), u32::try_from(batch.position)) else {
+        let first_batch = self.find(offset, Waiting::ForDisk)?.map(|batch| (batch.position, batch.base_offset));
+        let (kept, removed): (Vec<_>, Vec<_>) =
+            self.corrupt_ranges().into_iter().partition(|place| place.offsets.start < offset);
+        let first_corrupt = removed.first().map(|place| (place.bytes.start, place.offsets.start));
+        let Some((end, first_offset)) = first_batch.into_iter().chain(first_corrupt).min() else { return Ok(()) };
+        let (Some(relative), Ok(position)) = (self.relative(first_offset), u32::try_from(end)) else {
             return Err(invalid_batch("an offset or position exceeds the limits of the segment"));
         };
         let file = self.open_for_writing()?;
         // First hide the data from readers.
-        self.publish(batch.position);
+        self.publish(end);
         self.next_offset.store(offset.0, Ordering::Release);
+        self.set_corrupt_ranges(&kept);
         let mut inner = self.inner.write();
-        file.set_size(batch.position)?;
-        inner.tail.retain(|kept| kept.position < batch.position);
+        file.set_size(end)?;
+        inner.tail.retain(|kept| kept.position < end);
         inner.index.truncate(relative, position);
         inner.index.write(true)?;
         inner.bytes_since_index_entry = 0;
@@ -331,18 +318,18 @@ impl Segment {
         });
         // After the last index entry, read the batches.
         let from = inner.index.last_offset().map_or(0, |(_, position)| u64::from(position));
-        let mut walk = BatchWalk::new(file, from, batch.position, SWEEP_BYTES);
+        let mut walk = BatchWalk::new(file, from, end, SWEEP_BYTES).skipping(inner.corrupt.clone());
         while let Some(header) = walk.header()? {
             let kept = BatchPosition::new(&header, walk.position());
             inner.note_timestamp(&kept);
             inner.bytes_since_index_entry += kept.size_bytes();
             walk.advance(&header);
         }
-        if batch.position == 0 {
+        if end == 0 {
             inner.first_timestamp = None;
         }
         if let Some(transactions) = &mut inner.transactions {
-            transactions.truncate(&*self.folder.disk, &self.path("txnindex"), batch.base_offset)?;
+            transactions.truncate(&*self.folder.disk, &self.path("txnindex"), first_offset)?;
         }
         Ok(())
     }

@@ -17,8 +17,8 @@ use super::Finding;
 use crate::producer_snapshot;
 use crate::transaction_index::{AbortedTransaction, ENTRY_BYTES};
 
-const REBUILT: &str = "consumers of committed records may see aborted ones, or miss others. Delete the file while the node is shut down: \
-                       the next start rebuilds it";
+const REBUILT: &str = "consumers of committed records may see aborted ones, or miss others. Replace the file by an empty line \
+                       (`echo >FILE`) while the node is shut down: the next start then rebuilds it";
 
 /// An entry, or a transaction that needs one, by its producer and the offset of its marker.
 type MarkerKey<T> = BTreeMap<(ProducerId, Offset), T>;

@@ -12,6 +12,7 @@ mod lives;
 mod producer_budget;
 mod reading;
 mod recovery;
+mod repair;
 mod retention;
 mod sequence_repair;
 mod support;

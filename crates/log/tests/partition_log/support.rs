@@ -55,6 +55,8 @@ pub(crate) fn options(disk: &Arc<SimulatedDisk>, config: TopicConfig) -> OpenOpt
         cleaned_end: Offset(0),
         clean_shutdown: false,
         producer_id_expiration_ms: 86_400_000,
+        has_current_segments: false,
+        has_other_replicas: false,
         producer_budget: None,
         now_ms: NOW,
     }

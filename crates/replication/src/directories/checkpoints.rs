@@ -44,6 +44,15 @@ impl ReplicaManager {
         directory.write_checkpoint(checkpoint, || self.offsets_in(directory, checkpoint))
     }
 
+    /// Lets the next start rely on the lists of synced segments, which all logs have brought up to date when they were
+    /// opened.
+    pub(crate) fn vouch_for_segments(&self) {
+        for directory in self.directories().iter().filter(|it| !it.log_directory().has_current_segments()) {
+            directory.log_directory().vouch_for_segments();
+            directory.high_watermark_moved();
+        }
+    }
+
     /// Rewrites checkpoints with offsets beyond the current logs. Such entries belong to logs that were set aside, and
     /// must not apply to later partitions with the same names. Those that an Apache Kafka has emptied are restored
     /// first.
@@ -68,13 +77,7 @@ impl ReplicaManager {
     }
 
     fn is_stale(&self, directory: &Arc<HostedDirectory>, checkpoint: Checkpoint) -> bool {
-        let log_directory = directory.log_directory();
-        let found = match checkpoint {
-            Checkpoint::RecoveryPoints => log_directory.found_recovery_points(),
-            Checkpoint::LogStartOffsets => log_directory.found_log_start_offsets(),
-            Checkpoint::HighWatermarks => log_directory.found_high_watermarks(),
-            Checkpoint::CleanedEnds => log_directory.found_cleaned_ends(),
-        };
+        let found = directory.found(checkpoint);
         if found.is_empty() {
             return false;
         }

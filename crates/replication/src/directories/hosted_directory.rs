@@ -1,6 +1,6 @@
 //! A log directory in use: whether it has failed, and which checkpoints were last written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,10 @@ use tokio::time::Instant;
 use crate::directories::directory_pools::DirectoryPools;
 use crate::directories::disk_reserve::DiskReserve;
 use crate::leading::refused_batches::RefusedBatches;
+use crate::partition::Partition;
+use crate::removal::clocks::Clocks;
 use crate::removal::truncated_records::TruncatedRecords;
+use crate::repair::Repairs;
 
 /// While a shortage of space, open files or memory lasts, it is logged this often.
 const SHORTAGE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,6 +55,17 @@ struct WrittenCheckpoints {
     cleaned_ends: Option<CheckpointOffsets>,
 }
 
+impl WrittenCheckpoints {
+    fn of(&mut self, checkpoint: Checkpoint) -> &mut Option<CheckpointOffsets> {
+        match checkpoint {
+            Checkpoint::RecoveryPoints => &mut self.recovery_points,
+            Checkpoint::LogStartOffsets => &mut self.log_start_offsets,
+            Checkpoint::HighWatermarks => &mut self.high_watermarks,
+            Checkpoint::CleanedEnds => &mut self.cleaned_ends,
+        }
+    }
+}
+
 /// Whether the disk is full, or the node has used up its quota.
 pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
@@ -80,15 +94,22 @@ pub struct HostedDirectory {
     unreadable: Mutex<BTreeSet<PathBuf>>,
     /// See [`Self::lock_folder_name`].
     folder_names: [Mutex<()>; 32],
-    /// Those of the whole broker, which its partitions reach through their directories.
-    pub(crate) refused_batches: Arc<Mutex<RefusedBatches>>,
+    pub(crate) shared: Arc<SharedState>,
+}
+
+/// The state of the whole broker that its partitions reach through their directories.
+#[derive(Debug, Default)]
+pub(crate) struct SharedState {
+    pub(crate) refused_batches: Mutex<RefusedBatches>,
+    pub(crate) repairs: Repairs,
+    pub(crate) clocks: Clocks,
 }
 
 impl HostedDirectory {
     pub(crate) fn new(
         log_directory: LogDirectory,
         changes: watch::Sender<usize>,
-        refused_batches: Arc<Mutex<RefusedBatches>>,
+        shared: Arc<SharedState>,
         offload: &dyn Offload,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -105,7 +126,7 @@ impl HostedDirectory {
             truncated: TruncatedRecords::default(),
             unreadable: Mutex::default(),
             folder_names: Default::default(),
-            refused_batches,
+            shared,
         })
     }
 
@@ -244,11 +265,15 @@ impl HostedDirectory {
         }
     }
 
-    /// Logs that a segment cannot be read: once, however many readers ask for it.
-    pub(crate) fn report_unreadable(&self, topic_partition: &TopicPartition, file: &Path, error: &io::Error) {
+    /// Logs that a segment cannot be read, and has it checked: once, however many readers ask for it.
+    pub(crate) fn report_unreadable(&self, partition: &Partition, file: &Path, error: &io::Error) {
         if !self.unreadable.lock().insert(file.to_owned()) {
             return;
         }
+        if let Some(base_offset) = file.file_stem().and_then(|name| name.to_str()?.parse().ok()) {
+            partition.suspect_damage(Offset(base_offset));
+        }
+        let topic_partition = partition.topic_partition();
         let file = file.display();
         if Fault::of(error) == Fault::File {
             tracing::error!(
@@ -299,6 +324,34 @@ impl HostedDirectory {
         })
     }
 
+    /// Lowers the entry of a partition whose log has gone back, if it is higher than `offset`. After a crash, it would
+    /// otherwise apply to the new records at those offsets. No log may be locked. Blocks.
+    pub(crate) fn lower_checkpoint(&self, checkpoint: Checkpoint, partition: &TopicPartition, offset: Offset) {
+        let mut written = self.written.lock();
+        let last = written.of(checkpoint);
+        let found = || self.found(checkpoint).iter().map(|(name, offset)| (name.clone(), *offset)).collect();
+        let is_higher = match last {
+            Some(last) => last.iter().any(|(name, stored)| name == partition && *stored > offset),
+            None => self.found(checkpoint).get(partition).is_some_and(|stored| *stored > offset),
+        };
+        if is_higher {
+            let mut offsets: CheckpointOffsets = last.clone().unwrap_or_else(found);
+            offsets.iter_mut().filter(|(name, _)| name == partition).for_each(|(_, stored)| *stored = offset);
+            // Already reported: the directory is offline or full, and takes no records.
+            let _ = self.store_checkpoint(checkpoint, last, offsets);
+        }
+    }
+
+    /// The entries that a checkpoint had when the directory was opened.
+    pub(crate) fn found(&self, checkpoint: Checkpoint) -> &BTreeMap<TopicPartition, Offset> {
+        match checkpoint {
+            Checkpoint::RecoveryPoints => self.log_directory.found_recovery_points(),
+            Checkpoint::LogStartOffsets => self.log_directory.found_log_start_offsets(),
+            Checkpoint::HighWatermarks => self.log_directory.found_high_watermarks(),
+            Checkpoint::CleanedEnds => self.log_directory.found_cleaned_ends(),
+        }
+    }
+
     /// `offsets` receives what this process has last written.
     fn change_checkpoint(
         &self,
@@ -306,16 +359,20 @@ impl HostedDirectory {
         offsets: impl FnOnce(Option<&CheckpointOffsets>) -> CheckpointOffsets,
     ) -> io::Result<()> {
         let mut written = self.written.lock();
-        let last = match checkpoint {
-            Checkpoint::RecoveryPoints => &mut written.recovery_points,
-            Checkpoint::LogStartOffsets => &mut written.log_start_offsets,
-            Checkpoint::HighWatermarks => &mut written.high_watermarks,
-            Checkpoint::CleanedEnds => &mut written.cleaned_ends,
-        };
+        let last = written.of(checkpoint);
         let offsets = offsets(last.as_ref());
         if last.as_ref() == Some(&offsets) {
             return Ok(());
         }
+        self.store_checkpoint(checkpoint, last, offsets)
+    }
+
+    fn store_checkpoint(
+        &self,
+        checkpoint: Checkpoint,
+        last: &mut Option<CheckpointOffsets>,
+        offsets: CheckpointOffsets,
+    ) -> io::Result<()> {
         let operation = self.operation();
         let result = match checkpoint {
             Checkpoint::RecoveryPoints => self.log_directory.write_recovery_points(&offsets),

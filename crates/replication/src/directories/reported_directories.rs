@@ -7,7 +7,9 @@
 //! - A replica without its files is in [`DirectoryId::LOST`].
 //! - A replica without room for records is in a directory that the broker does not have, which the controller takes for
 //!   an offline one. Unlike a lost one, it keeps the records that it has, and remains eligible. So is a replica of a
-//!   tiered topic on a broker without a bucket.
+//!   tiered topic on a broker without a bucket, and a damaged one that is being copied anew.
+//! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
+//!   elected until it is repaired.
 //!
 //! A replica is withdrawn only while others are in sync. The last one stays: it can still serve what it has.
 
@@ -25,16 +27,44 @@ pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.0.map(|byte| !byte)))
 }
 
+/// The replicas that the controller counts as complete, although they have lost synced records at their end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShortenedReplicas {
+    /// Those that have no records left.
+    pub emptied: Vec<(TopicId, PartitionIndex)>,
+    /// The others.
+    pub truncated: Vec<(TopicId, PartitionIndex)>,
+}
+
 impl Partition {
+    /// Whether this replica cannot take part in commits.
+    fn must_leave_isr(&self, image: &PartitionImage) -> bool {
+        let is_copied_anew = self.reader().has_unreadable_records() && self.is_resyncing() && self.can_leave_isr(image);
+        self.has_lost_files() || self.waits_for_space() || self.lacks_remote_storage() || is_copied_anew
+    }
+
+    /// Whether this replica is damaged, has led, and leaves that to another one.
+    fn yields_leadership(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
+        let withdrawn = without_room(self.directory().id());
+        let has_led = image.leader == Some(local) || image.directory_of(local) == Some(withdrawn);
+        // The other one may have yielded as well since it was asked.
+        let may_lead = |id: &BrokerId| match (image.directory_of(*id), cluster.broker(*id)) {
+            (Some(directory), Some(broker)) => directory.is_reserved() || broker.log_directories.contains(&directory),
+            (None, broker) => broker.is_some(),
+            (Some(_), None) => false,
+        };
+        has_led && image.leader.is_some() && self.better_leaders(image).iter().any(may_lead)
+    }
+
     /// The directory to report for this replica of the broker `local`.
-    fn reported_directory(&self, local: BrokerId, image: &PartitionImage) -> DirectoryId {
+    fn reported_directory(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> DirectoryId {
         let directory = self.directory().id();
         if !image.isr.iter().any(|id| *id != local) {
             return directory;
         }
         if self.has_lost_files() {
             DirectoryId::LOST
-        } else if self.waits_for_space() || self.lacks_remote_storage() {
+        } else if self.must_leave_isr(image) || self.yields_leadership(local, image, cluster) {
             without_room(directory)
         } else {
             directory
@@ -62,11 +92,13 @@ impl ReplicaManager {
         for id in topics {
             let (Some(topic), Some(hosted)) = (image.topic_by_id(*id), self.topic_by_id(*id)) else { continue };
             for partition in hosted.partitions() {
-                let Some(image) = topic.partition(partition.index()) else { continue };
-                let Some(recorded) = image.directory_of(self.node_id()) else { continue };
-                let directory = partition.reported_directory(self.node_id(), image);
+                let Some(placed) = topic.partition(partition.index()) else { continue };
+                let Some(recorded) = placed.directory_of(self.node_id()) else { continue };
+                let directory = partition.reported_directory(self.node_id(), placed, image);
                 // A leader may have added it again just before it learned of the report.
-                let must_leave = directory != partition.directory().id() && image.isr.contains(&self.node_id());
+                let is_withdrawn = directory != partition.directory().id();
+                let must_leave =
+                    is_withdrawn && placed.isr.contains(&self.node_id()) && partition.must_leave_isr(placed);
                 if recorded != directory || must_leave {
                     let has_lost_records = self.has_lost_records(partition, recorded);
                     found.push((if has_lost_records { DirectoryId::LOST } else { directory }, *id, partition.index()));
@@ -82,6 +114,24 @@ impl ReplicaManager {
             }
         }
         found
+    }
+
+    /// The replicas that the start has found shortened. The controller has to learn of them before this broker is
+    /// unfenced. After an unclean shutdown, it counts no replica as complete anyway. A sole replica has to lead as it is.
+    #[must_use]
+    pub fn shortened_replicas(&self, image: &Image) -> ShortenedReplicas {
+        let own = self.node_id();
+        let mut shortened = ShortenedReplicas::default();
+        for partition in self.partitions().into_iter().filter(|partition| partition.has_lost_end()) {
+            let key = partition.key();
+            let Some(placed) = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1)) else { continue };
+            let may_be_elected = placed.isr.contains(&own) || placed.eligible_leader_replicas.contains(&own);
+            if may_be_elected && placed.replicas.len() > 1 {
+                let is_emptied = partition.reader().log_end_offset() == Offset(0);
+                if is_emptied { &mut shortened.emptied } else { &mut shortened.truncated }.push(key);
+            }
+        }
+        shortened
     }
 
     /// Whether the log was in a directory that this broker no longer has, and its records are gone. The controller must

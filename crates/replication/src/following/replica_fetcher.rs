@@ -40,6 +40,7 @@ use crate::following::{Destination, FetchedRecords, FollowerPosition, LeaderBoun
 use crate::partition::Partition;
 use crate::partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 use crate::peers::{PeerError, Peers};
+use crate::repair::sources;
 use crate::traffic::throttle::Throttle;
 
 /// The delay before a partition is fetched again after its first error in a row. It doubles up to
@@ -268,6 +269,8 @@ enum NextStep {
     Fetch,
     /// Fetch again later, with the reason. Usually the leader or this broker has not applied a change yet.
     Later(String),
+    /// Like [`Self::Later`], because the next batch is damaged. The leader may not know that yet.
+    Damaged(String),
     /// Stop fetching until the metadata changes, because the log directory has failed.
     Wait,
     /// A pool is changing the log. The next step follows from that.
@@ -505,6 +508,10 @@ impl FetcherTask {
                     copied.failure = None;
                 }
             }
+            NextStep::Damaged(reason) => {
+                self.have_leader_verify(partition);
+                self.schedule(key, partition, NextStep::Later(reason));
+            }
             NextStep::Later(reason) => {
                 let failures = self.failures.entry(key).or_default();
                 let backoff = Backoff::new(FIRST_BACKOFF, self.settings.backoff).pause_after(*failures);
@@ -528,6 +535,18 @@ impl FetcherTask {
             NextStep::Undecided => {}
             NextStep::Replaced => self.is_replaced = true,
         }
+    }
+
+    /// Has the leader verify the batch that this follower needs next. It then checks that segment, and repairs it.
+    fn have_leader_verify(&self, partition: &Partition) {
+        let (Some(partition), Some(position)) = (partition.this.upgrade(), partition.follower_position()) else {
+            return;
+        };
+        let peers = Arc::clone(&self.peers);
+        let leader = self.leader;
+        partition.environment.control_runtime.clone().spawn(async move {
+            sources::ask(&*peers, leader, &partition, position.offset..position.offset.plus(1)).await;
+        });
     }
 
     /// Applies the leader's response for one partition.
@@ -562,7 +581,7 @@ impl FetcherTask {
             Some(ErrorCode::None) => {
                 let records = match self.plausible_records(partition, position, answer).await {
                     Ok(records) => records,
-                    Err(reason) => return NextStep::Later(reason.0),
+                    Err(next) => return next,
                 };
                 let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
                 match position.destination {
@@ -605,7 +624,7 @@ impl FetcherTask {
         partition: &Partition,
         position: &FollowerPosition,
         answer: &PartitionData,
-    ) -> Result<Bytes, PeerError> {
+    ) -> Result<Bytes, NextStep> {
         let records = answer.records.clone().unwrap_or_default();
         // The log takes the batches before one of a later epoch, while a resync takes a response as a whole.
         let checked = if position.destination == Destination::Resync { usize::MAX } else { 1 };
@@ -620,12 +639,18 @@ impl FetcherTask {
         let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
         let is_plausible = if doubtful.is_contradicted {
             false
-        } else if doubtful.last_offset < Offset(answer.high_watermark) {
+        } else if partition.is_compacted() && doubtful.last_offset < Offset(answer.high_watermark) {
             true
+        } else if doubtful.last_offset < Offset(answer.high_watermark) {
+            // Only the leader sees the next batch, which may contradict this one.
+            let expected = doubtful.expected_offset..doubtful.expected_offset.plus(1);
+            let verified = Box::pin(sources::ask(&*self.peers, self.leader, partition, expected)).await;
+            verified.is_none_or(|answer| !answer.is_unreadable)
         } else {
             // Uncommitted records may follow a gap in a mirror, or while the high watermark is that of an old
             // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
-            doubtful.last_offset < Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await?
+            let end = Box::pin(self.ask_for_offset(partition, position.leader_epoch, LATEST)).await;
+            doubtful.last_offset < end.map_err(|error| NextStep::Later(error.0))?
         };
         if is_plausible {
             return Ok(records);
@@ -640,13 +665,14 @@ impl FetcherTask {
     }
 
     /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
-    fn report_damage(&self, partition: &Partition, reason: &str) -> PeerError {
-        let error = format!("{reason}. Elect another leader, and copy this one's replica anew");
+    fn report_damage(&self, partition: &Partition, reason: &str) -> NextStep {
+        let error =
+            format!("{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew");
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
             let (topic_partition, leader) = (partition.topic_partition(), self.leader);
             tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
         }
-        PeerError(error)
+        NextStep::Damaged(error)
     }
 
     /// Handles a fetch offset that is outside the leader's log. Looks up the leader's range, then truncates or restarts

@@ -1,4 +1,5 @@
-//! Copies a partition anew for a follower that may have missed tombstones or transaction markers.
+//! Copies a partition anew for a follower that may have missed tombstones or transaction markers, has a damaged
+//! compacted log, or lacks the start of its leader's.
 //!
 //! The follower fetches from the start of the leader's log into a second log, so that the leader sees an ordinary
 //! follower that is far behind. The old log stays unchanged until the copy has all committed records, and is what an
@@ -79,7 +80,7 @@ impl Partition {
     /// Makes this follower copy its leader's log anew, at least the given `offsets`.
     pub(crate) fn begin_resync(&self, log: &mut PartitionLog, offsets: Range<Offset>, reason: &str) {
         let (topic_partition, log_end_offset) = (self.topic_partition(), self.reader().log_end_offset().0);
-        tracing::info!(%topic_partition, log_end_offset, reason, "copying a compacted partition anew from its leader");
+        tracing::info!(%topic_partition, log_end_offset, reason, "copying a partition anew from its leader");
         log.forget_compaction();
         if let Role::Follower(follower) = &mut *self.role.write() {
             let progress = ResyncProgress::new(offsets.start);

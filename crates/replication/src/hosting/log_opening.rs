@@ -256,9 +256,13 @@ impl ReplicaManager {
         let environment = self.environment();
         // The folder of a new partition is there if an earlier attempt to open its log has failed.
         let existing = folder == Folder::Found && !placement.is_new;
+        let is_restored = placement.awaited_founding.is_some();
+        // The checkpoints then tell which records are missing.
+        let has_lost_folder = folder == Folder::Made && !placement.is_new && !self.hosting().had_stray(topic_partition);
         let open = |existing: bool| {
             // Checkpoints describe the existing log, not a new one created under the same name.
             let known = |offset: Offset| if existing { offset } else { Offset(0) };
+            let recovery_point = log_directory.recovery_point(topic_partition);
             PartitionLog::open(OpenOptions {
                 disk: Arc::clone(&environment.disk),
                 open_files: Arc::clone(self.open_files()),
@@ -266,11 +270,13 @@ impl ReplicaManager {
                 topic_partition: topic_partition.clone(),
                 topic_id,
                 config: Arc::clone(config),
-                recovery_point: known(log_directory.recovery_point(topic_partition)),
+                recovery_point: if has_lost_folder { recovery_point } else { known(recovery_point) },
                 log_start_offset: known(log_directory.log_start_offset(topic_partition)),
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
                 // A log that is restored has not taken part in the last shutdown.
-                clean_shutdown: log_directory.was_cleanly_shut_down() && placement.awaited_founding.is_none(),
+                clean_shutdown: log_directory.was_cleanly_shut_down() && !is_restored,
+                has_current_segments: existing && log_directory.has_current_segments() && !is_restored,
+                has_other_replicas: placement.image().replicas.len() > 1,
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
                 producer_budget: self.producer_budget().cloned(),
                 now_ms: environment.clock.now_ms(),

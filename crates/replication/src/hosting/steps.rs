@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_metadata::PartitionImage;
@@ -109,6 +110,7 @@ impl ReplicaManager {
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a
     /// follower keeps its fetch in flight. Returns false for any other change.
     pub(super) fn follow_at_once(&self, partition: &Partition, image: &PartitionImage) -> bool {
+        partition.is_sole_replica.store(image.replicas.len() == 1, Ordering::Relaxed);
         // Without a leader, no replica misses a record.
         if image.leader.is_some() {
             self.log_ends().set_in_sync(partition, image.isr.contains(&self.node_id()));
@@ -231,7 +233,7 @@ impl ReplicaManager {
         let mut pause = SHORTAGE_PAUSE;
         {
             let mut state = self.hosting().state.lock();
-            let State { newest, changing, unopened, phase, failures } = &mut *state;
+            let State { newest, changing, unopened, phase, failures, .. } = &mut *state;
             let mut added = Vec::new();
             for (placement, partition) in opened {
                 let topic_partition = placement.topic_partition.clone();
@@ -242,6 +244,7 @@ impl ReplicaManager {
                         let topic = newest.topic_by_id(placement.topic.id);
                         let image = topic.and_then(|topic| topic.partition(topic_partition.partition));
                         if image.is_some_and(|image| image.replicas.contains(&self.node_id())) {
+                            partition.note_damage();
                             added.push(partition);
                         } else {
                             partition.close(CloseReason::NotHosted);

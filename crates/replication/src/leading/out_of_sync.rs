@@ -100,6 +100,8 @@ impl ReplicaManager {
             None if partition.is_resyncing() => {
                 (OutOfSyncCause::CatchingUp, Some("it copies the compacted partition anew".to_owned()))
             }
+            // The metadata would suggest a full disk.
+            None if partition.reader().has_unreadable_records() => (OutOfSyncCause::CatchingUp, None),
             None if awaits_disk(partition) => (OutOfSyncCause::DiskBusy, None),
             None => (OutOfSyncCause::Unknown, None),
         }

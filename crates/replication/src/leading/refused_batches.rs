@@ -167,7 +167,7 @@ impl Partition {
 
     pub(crate) fn note_failure(&self, batch: Option<BatchSequence>, error: ErrorCode) {
         let (Some(batch), Some(error)) = (batch, error_for_later_batches(error)) else { return };
-        let mut refused = self.directory().refused_batches.lock();
+        let mut refused = self.directory().shared.refused_batches.lock();
         refused.note(RequestedTopic::Id(self.topic_id()), self.index(), batch, error);
         self.may_have_refusals.store(true, Ordering::Release);
     }
@@ -184,7 +184,7 @@ impl Partition {
             return;
         }
         let topics = [RequestedTopic::Id(self.topic_id()), RequestedTopic::Name(self.topic_partition().topic.clone())];
-        let mut refused = self.directory().refused_batches.lock();
+        let mut refused = self.directory().shared.refused_batches.lock();
         refused.expire(Instant::now());
         for append in std::mem::take(pending) {
             let header = &append.batch.header;

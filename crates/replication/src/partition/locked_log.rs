@@ -8,6 +8,7 @@ use parking_lot::MutexGuard;
 
 use super::Partition;
 use super::offsets::Movement;
+use crate::directories::hosted_directory::Checkpoint;
 
 /// The log, locked by a caller other than an appender. Dropping this guard checks the order of the offsets, tells
 /// checkpoints and waiting requests what has moved, and writes the batches that appenders have queued meanwhile. The
@@ -18,12 +19,13 @@ pub(crate) struct LockedLog<'a> {
     /// When the lock was taken. Whatever moves the start is news for the partition's fetch sessions.
     log_start_offset: Offset,
     has_moved_high_watermark: bool,
+    has_gone_back: bool,
 }
 
 impl<'a> LockedLog<'a> {
     pub(super) fn new(partition: &'a Partition, log: MutexGuard<'a, PartitionLog>) -> Self {
         let log_start_offset = partition.reader().log_start_offset();
-        Self { partition, log: Some(log), log_start_offset, has_moved_high_watermark: false }
+        Self { partition, log: Some(log), log_start_offset, has_moved_high_watermark: false, has_gone_back: false }
     }
 
     pub(crate) fn partition(&self) -> &'a Partition {
@@ -38,6 +40,11 @@ impl<'a> LockedLog<'a> {
             Ok(Movement::Unmoved) => {}
             Err(violation) => self.partition.fail_check(&violation),
         }
+    }
+
+    /// Notes that offsets may get other records, so that the checkpoints must not vouch for them any more.
+    pub(crate) fn note_gone_back(&mut self) {
+        self.has_gone_back = true;
     }
 
     /// Moves the high watermark into the bounds of the log, after these have changed.
@@ -77,7 +84,19 @@ impl Drop for LockedLog<'_> {
         if partition.reader().log_start_offset() != self.log_start_offset {
             partition.mark();
         }
+        let lowered = (self.has_gone_back && !partition.is_closed()).then(|| {
+            [
+                (Checkpoint::LogStartOffsets, partition.reader().log_start_offset()),
+                (Checkpoint::RecoveryPoints, self.recovery_point()),
+                (Checkpoint::HighWatermarks, partition.high_watermark()),
+                (Checkpoint::CleanedEnds, partition.reader().cleaned_end()),
+            ]
+        });
+        // The periodic writer of the checkpoints locks logs.
         self.log = None;
+        for (checkpoint, offset) in lowered.into_iter().flatten() {
+            partition.directory().lower_checkpoint(checkpoint, partition.topic_partition(), offset);
+        }
         if self.has_moved_high_watermark {
             partition.directory().high_watermark_moved();
             // Consumers may read from followers (KIP-392).

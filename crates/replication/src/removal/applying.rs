@@ -1,9 +1,10 @@
 //! Carries out a removal that the rules have permitted.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use dohle_log::{
-    CompactedSegment, KeptTruncation, LogState, PartitionLog, RemovedFiles, TruncationCause, TruncationKeeper,
+    CompactedSegment, Expiry, KeptTruncation, LogState, PartitionLog, RemovedFiles, TruncationCause, TruncationKeeper,
 };
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::RandomnessExt;
@@ -57,8 +58,12 @@ impl<'a> Remover<'a> {
         let reader = self.partition.reader();
         match removal {
             Removal::Retention => {
-                let high_watermark = self.partition.high_watermark();
-                let removed = log.remove_old_segments(high_watermark, self.now_ms, self.keeper())?;
+                // Only the leader decides what expires, so that no clock or setting of a follower does. A sole replica
+                // need not wait for its election, which a full disk may prevent.
+                let is_sole_replica = self.partition.is_sole_replica.load(Ordering::Relaxed);
+                let decides = is_sole_replica || self.partition.leader_epoch().is_some();
+                let end = if decides { self.partition.high_watermark() } else { reader.log_start_offset() };
+                let removed = log.remove_old_segments(end, self.expiry(), self.now_ms, self.keeper())?;
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
@@ -95,8 +100,16 @@ impl<'a> Remover<'a> {
             }
             Removal::BehindBucket { state, aborting_in } => self.restart_after(log, state, aborting_in)?,
             Removal::Resync(copy) => self.replace_log(log, *copy)?,
+            Removal::Repair(repaired) => {
+                let removed = log.replace_damaged(*repaired, self.required_keeper()?).map_err(halfway)?;
+                self.delete_later(removed.ok_or(RemovalError::Outdated)?);
+            }
         }
         Ok(())
+    }
+
+    fn expiry(&self) -> Expiry {
+        if self.partition.trusts_time(self.now_ms) { Expiry::BySizeAndAge } else { Expiry::BySize }
     }
 
     fn keeper(&mut self) -> Option<&mut TruncationKeeper> {
@@ -125,7 +138,11 @@ impl<'a> Remover<'a> {
     /// The first offset that a follower keeps of what it gives up. Its own retention would delete the earlier ones.
     fn first_kept_offset(&self, log: &PartitionLog) -> io::Result<Offset> {
         let has_stale_limits = self.set_aside.as_ref().is_some_and(|it| it.cause == TruncationCause::Retention);
-        if has_stale_limits { Ok(self.partition.reader().log_start_offset()) } else { log.retained_start(self.now_ms) }
+        if has_stale_limits {
+            Ok(self.partition.reader().log_start_offset())
+        } else {
+            log.retained_start(self.expiry(), self.now_ms)
+        }
     }
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {

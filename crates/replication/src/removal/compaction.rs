@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dohle_config::ServerConfig;
 use dohle_log::{CompactedSegment, CompactedTransactions, Compaction, CompactionError, KeyMemory, PartitionLog};
-use dohle_model::{TopicId, TopicPartition};
+use dohle_model::{Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, Offload, OffloadExt};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -77,7 +77,7 @@ pub(crate) struct Compactor {
     /// The threads of compaction. They pause for the sake of the rate, so no other work may wait for them.
     pool: Mutex<Arc<dyn Offload>>,
     limit: RateLimit,
-    /// The partitions that cannot be compacted, until the node restarts.
+    /// The partitions that cannot be compacted, until they are repaired or the node restarts.
     uncleanable: Mutex<BTreeSet<(TopicId, TopicPartition)>>,
     /// Whether the last attempt failed because the disk was full.
     is_disk_full: Mutex<bool>,
@@ -118,6 +118,11 @@ impl Compactor {
             *self.pool.lock() = new_pool(&settings, offload);
         }
         *current = settings;
+    }
+
+    /// Lets a log be compacted again, because its damage is gone.
+    pub(crate) fn on_repaired(&self, partition: &Partition) {
+        self.uncleanable.lock().remove(&identity(partition));
     }
 
     fn settings(&self) -> CompactionSettings {
@@ -173,6 +178,7 @@ impl ReplicaManager {
         if waiting.is_empty() {
             return false;
         }
+        self.compare_clocks().await;
         let threads = settings.threads.min(waiting.len());
         let buffer_bytes = settings.buffer_bytes / settings.threads;
         let waiting = Mutex::new(waiting);
@@ -258,10 +264,13 @@ impl ReplicaManager {
             }
             CompactionError::Storage(error) if Fault::of(&error) != Fault::File => partition.fail(&error),
             error => {
+                if let CompactionError::Damaged { offset, .. } = error {
+                    partition.suspect_damage(offset);
+                }
                 tracing::error!(
                     %topic_partition,
                     %error,
-                    "cannot compact a log; it keeps all its records, and is tried again after a restart of the node"
+                    "cannot compact a log; it keeps all its records, and is tried again after a repair or a restart"
                 );
                 self.compactor().uncleanable.lock().insert(identity(partition));
             }
@@ -362,6 +371,9 @@ impl Partition {
         let Some(mut compaction) = self.with_open_log(choose).transpose()?.flatten() else { return Ok(None) };
         if let Some(offset) = self.role.read().leader().and_then(|leader| leader.deletes_needed_from(Instant::now())) {
             compaction.retain_deletes_from(offset);
+        }
+        if !self.trusts_time(now_ms) {
+            compaction.retain_deletes_from(Offset(0));
         }
         Ok(Some(compaction))
     }

@@ -16,6 +16,8 @@ enum Part {
     OldestSegments,
     /// Some of the records with these offsets.
     Within(Range<Offset>),
+    /// The corrupt bytes of the segment with these offsets.
+    Corrupt(Range<Offset>),
     End,
     Whole,
 }
@@ -40,6 +42,7 @@ impl<'a> Report<'a> {
             | Removal::SourceStart { .. } => Part::Start,
             Removal::Retention | Removal::Upload { .. } | Removal::NewLeaderStart { .. } => Part::OldestSegments,
             Removal::Compaction(compacted) => Part::Within(compacted.offsets()),
+            Removal::Repair(repaired) => Part::Corrupt(repaired.offsets()),
             Removal::Divergence { .. } | Removal::MirrorTruncation { .. } => Part::End,
             Removal::BehindLeader { .. }
             | Removal::BehindBucket { .. }
@@ -82,7 +85,7 @@ impl<'a> Report<'a> {
         match &self.part {
             Part::Start => before.log_start..reader.log_start_offset(),
             Part::OldestSegments => self.first_base_offset..reader.first_base_offset(),
-            Part::Within(offsets) => offsets.clone(),
+            Part::Within(offsets) | Part::Corrupt(offsets) => offsets.clone(),
             Part::End => reader.log_end_offset().max(before.local_log_start)..before.log_end,
             Part::Whole => before.local_log_start..before.log_end,
         }
@@ -104,6 +107,10 @@ impl<'a> Report<'a> {
                 tracing::info!(%topic_partition, %reason, first_offset, last_offset, "removed any obsolete records");
                 return;
             }
+            Part::Corrupt(_) => {
+                tracing::info!(%topic_partition, %reason, first_offset, last_offset, "replaced a damaged segment");
+                return;
+            }
             Part::Whole => self.size_bytes,
             Part::OldestSegments | Part::End => self.size_bytes.saturating_sub(self.partition.reader().size_bytes()),
         };
@@ -118,7 +125,7 @@ impl<'a> Report<'a> {
         let first_offset = match self.part {
             Part::Start => self.offsets.log_start.0,
             Part::OldestSegments => self.offsets.log_start.max(reader.first_base_offset()).0,
-            Part::Within(_) | Part::End | Part::Whole => return,
+            Part::Within(_) | Part::Corrupt(_) | Part::End | Part::Whole => return,
         };
         let last_offset = reader.log_start_offset().0 - 1;
         if first_offset <= last_offset {
@@ -150,14 +157,16 @@ impl<'a> Report<'a> {
                 %path,
                 "set aside records that the leader does not have; after an unclean election, they may be the last copy"
             ),
-            TruncationCause::Replacement if self.is_unexpected() => tracing::warn!(
-                %topic_partition,
-                %reason,
-                size_bytes,
-                %path,
-                "set aside unexpired records below the start of the new leader's log; unless they were deleted just \
-                 now, the leader has lost them, and they may be the last copy"
-            ),
+            TruncationCause::Replacement if !matches!(self.part, Part::Corrupt(_)) && self.is_unexpected() => {
+                tracing::warn!(
+                    %topic_partition,
+                    %reason,
+                    size_bytes,
+                    %path,
+                    "set aside unexpired records below the start of the new leader's log; unless they were deleted just \
+                     now, the leader has lost them, and they may be the last copy"
+                )
+            }
             TruncationCause::Replacement => {
                 tracing::info!(%topic_partition, %reason, size_bytes, %path, "set aside the removed records");
             }

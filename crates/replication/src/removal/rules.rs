@@ -186,6 +186,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             only_forwards(copy.reader().log_end_offset())?;
             Ok(Disposal::SetAside(TruncationCause::Replacement))
         }
+        Removal::Repair(_) => Ok(Disposal::SetAside(TruncationCause::Replacement)),
         Removal::SourceStart { start } => {
             still(*standing == Standing::MirrorLeader)?;
             only_committed(start)?;

@@ -11,8 +11,8 @@ use dohle_model::{BrokerEpoch, BrokerId, Offset, PartitionIndex, TopicId, TopicP
 use dohle_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use dohle_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest,
-    FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
+    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 use dohle_seams::workers::DataRuntime;
 use dohle_seams::{Environment, Offload};
@@ -78,6 +78,19 @@ impl Peers for Leader {
         _: Instant,
     ) -> BoxFuture<'_, Result<FetchLogStateResponse, PeerError>> {
         unreachable!("no log has remote records")
+    }
+
+    fn fetch_repair(
+        &self,
+        _: BrokerId,
+        _: FetchRepairRequest,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
+    }
+
+    fn time_ms(&self, _: BrokerId, _: Instant) -> BoxFuture<'_, Result<i64, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
     }
 
     fn alter_partition(
@@ -222,6 +235,8 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         cleaned_end: Offset(0),
         clean_shutdown: false,
         producer_id_expiration_ms: 86_400_000,
+        has_current_segments: false,
+        has_other_replicas: false,
         producer_budget: None,
         now_ms: clock.now_ms(),
     });

@@ -9,8 +9,8 @@ use std::time::Duration;
 use dohle_log::LogDirectory;
 use dohle_model::{BrokerId, DirectoryId, Offset, PartitionIndex, Uuid};
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest,
-    FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
+    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord};
 use dohle_seams::simulated::SimulatedDisk;
@@ -295,6 +295,19 @@ impl Peers for SilentLeader {
         _: Instant,
     ) -> BoxFuture<'_, Result<FetchLogStateResponse, PeerError>> {
         unreachable!("no log has remote records")
+    }
+
+    fn fetch_repair(
+        &self,
+        _: BrokerId,
+        _: FetchRepairRequest,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
+    }
+
+    fn time_ms(&self, _: BrokerId, _: Instant) -> BoxFuture<'_, Result<i64, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
     }
 
     fn alter_partition(&self, _: AlterPartitionRequest) -> BoxFuture<'_, Result<AlterPartitionResponse, PeerError>> {

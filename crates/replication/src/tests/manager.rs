@@ -10,8 +10,8 @@ use dohle_log::{LogDirectory, MetaProperties};
 use dohle_metadata::{Delta, Image, Replay};
 use dohle_model::{BrokerEpoch, BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRequest,
-    FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    AlterPartitionRequest, AlterPartitionResponse, FetchLogStateRequest, FetchLogStateResponse, FetchRepairRequest,
+    FetchRepairResponse, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::records::metadata::{
@@ -214,6 +214,19 @@ impl Peers for Nobody {
         _: Instant,
     ) -> BoxFuture<'_, Result<FetchLogStateResponse, PeerError>> {
         unreachable!("no log has remote records")
+    }
+
+    fn fetch_repair(
+        &self,
+        _: BrokerId,
+        _: FetchRepairRequest,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<FetchRepairResponse, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
+    }
+
+    fn time_ms(&self, _: BrokerId, _: Instant) -> BoxFuture<'_, Result<i64, PeerError>> {
+        Box::pin(async { Err(PeerError("an earlier release".to_owned())) })
     }
 
     fn alter_partition(

@@ -86,6 +86,8 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
         cleaned_end: Offset(0),
         clean_shutdown: log_directory.was_cleanly_shut_down(),
         producer_id_expiration_ms: 86_400_000,
+        has_current_segments: false,
+        has_other_replicas: false,
         producer_budget: None,
         now_ms: environment.clock.now_ms(),
     })

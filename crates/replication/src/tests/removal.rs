@@ -1,6 +1,7 @@
 //! The gate refuses what a reason does not permit, and a violation costs only its partition's service.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
 use super::manager::{Metadata, folders_in, new_world, remove, start, topic};
 use super::{Fixture, append, end, fetched, fixture, lead};
+use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
 use crate::removal::{Removal, RemovalError};
 
@@ -120,6 +122,37 @@ async fn follower_that_begins_behind_the_end_of_its_leader_copies_everything() {
     fixture.partition.restart_as_follower(LeaderEpoch(2), Offset(1000)).unwrap();
     fixture.partition.truncate_as_follower(LeaderEpoch(2), || Offset(30)).unwrap();
     assert_eq!(end(&fixture.partition), Offset(0));
+}
+
+fn no_records(leader_epoch: i32, offset: i64, leaders: Range<i64>) -> FetchedRecords {
+    FetchedRecords {
+        leader_epoch: LeaderEpoch(leader_epoch),
+        offset: Offset(offset),
+        sent_at: tokio::time::Instant::now(),
+        records: Bytes::new(),
+        bounds: LeaderBounds { log_start_offset: Offset(leaders.start), high_watermark: Offset(leaders.end) },
+    }
+}
+
+/// After an unclean election, the leader may have new records below the start of this log.
+#[tokio::test(start_paused = true)]
+async fn empty_follower_that_was_away_copies_what_its_leader_has_before_it() {
+    for (was_in_sync, leader_start, fetch_offset) in [(false, 10, 10), (false, 50, 50), (true, 10, 50)] {
+        let Fixture { partition, .. } = &follower().await;
+        partition.restart_as_follower(LeaderEpoch(2), Offset(50)).unwrap();
+        let leader_epoch = LeaderEpoch(3);
+        partition.follow(FollowedLeader { leader: LEADER, leader_epoch, retains_deletes: true, was_in_sync });
+        partition.append_or_adopt_start(&no_records(3, 50, leader_start..75)).unwrap();
+        assert_eq!(partition.follower_position().unwrap().offset, Offset(fetch_offset));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_adopts_no_start_beyond_its_end() {
+    let Fixture { partition, .. } = &follower().await;
+    partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
+    partition.append_as_follower(&no_records(2, 10, 1000..1000)).unwrap();
+    assert_eq!(partition.reader().log_start_offset(), Offset(0));
 }
 
 #[tokio::test(start_paused = true)]

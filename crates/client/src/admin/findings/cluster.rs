@@ -134,6 +134,7 @@ impl ClusterHealth {
         findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
         findings.extend(self.affected(PartitionHealth::is_under_min_isr).map(Finding::UnderMinIsr));
         findings.extend(self.affected(PartitionHealth::is_under_replicated).map(Finding::UnderReplicated));
+        findings.extend(self.damage.findings());
         let racks = racks(self.brokers.iter().map(|broker| &broker.node));
         let badly_spread = self.affected(|it| !it.survives_rack(&racks) && it.could_survive_rack(&racks));
         findings.extend(badly_spread.map(Finding::BadlySpread));

@@ -83,6 +83,9 @@ finding_codes! {
     NoLeader = "no-leader", Critical, FailsAndWaits;
     UnderMinIsr = "under-min-isr", Critical, FailsAndWaits;
     UnderReplicated = "under-replicated", Warning, FailsAndWaits;
+    RecordsLost = "records-lost", Critical, Fails;
+    ReplicaDamaged = "replica-damaged", Warning, Fails;
+    ClockAhead = "clock-ahead", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
     TransactionsUnknown = "transactions-unknown", Unknown, Waits;

@@ -100,7 +100,7 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
             match error {
                 // The log directory is offline now, so this replica stops.
                 FollowError::Storage(_) => NextStep::Wait,
-                FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => NextStep::Later(error.to_string()),
+                FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => NextStep::Damaged(error.to_string()),
             }
         }
     }

@@ -1,0 +1,302 @@
+//! Verifies the batches of a segment while its log is in use, and reads verified ones for the repair of another
+//! replica.
+
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dohle_model::{LeaderEpoch, Offset, TopicPartition};
+use dohle_protocol::record_batch::BatchHeader;
+use dohle_seams::{DiskFile, Fault};
+
+use super::{KnownDamage, overlap};
+use crate::error::ReadError;
+use crate::log_reader::LogReader;
+use crate::partition_log::PartitionLog;
+use crate::segment::{CorruptRange, Segment, SegmentScan};
+
+/// A disk fails to read whole pages.
+const PAGE_BYTES: usize = 4096;
+
+/// What reading a segment has shown.
+#[derive(Debug, Default)]
+pub(crate) struct ScanFindings {
+    pub(crate) corrupt: Vec<CorruptRange>,
+    /// Offsets that were known as holes, and have an intact batch.
+    present: Vec<Range<Offset>>,
+}
+
+impl ScanFindings {
+    pub(crate) fn note_intact(&mut self, header: &BatchHeader, known: &KnownDamage) {
+        let offsets = Offset(header.base_offset)..Offset(header.last_offset() + 1);
+        match self.present.last_mut() {
+            Some(last) if last.end == offsets.start => last.end = offsets.end,
+            _ if known.has_hole_in(&offsets) => self.present.push(offsets),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn apply_to(&self, damage: &mut KnownDamage) {
+        for place in &self.corrupt {
+            damage.add_unreadable(place.offsets.clone());
+        }
+        for offsets in &self.present {
+            damage.remove_holes(offsets);
+        }
+    }
+}
+
+/// Logs corrupt bytes.
+pub(crate) fn report_corrupt(topic_partition: &TopicPartition, segment: &Segment, place: &CorruptRange) {
+    tracing::error!(
+        %topic_partition,
+        path = %segment.path("log").display(),
+        position = place.bytes.start,
+        size_bytes = place.bytes.end - place.bytes.start,
+        first_offset = place.offsets.start.0,
+        last_offset = place.offsets.end.0 - 1,
+        "records are damaged and cannot be read, although they were once synced to the disk"
+    );
+}
+
+/// The check of one segment, up to the end that it had at the beginning. It needs no lock.
+#[derive(Debug)]
+pub struct SegmentCheck {
+    segment: Arc<Segment>,
+    end_offset: Offset,
+    truncations: u16,
+    scan: SegmentScan,
+    known: KnownDamage,
+    findings: ScanFindings,
+}
+
+impl SegmentCheck {
+    pub(crate) fn new(
+        segment: &Arc<Segment>,
+        epochs: Vec<(LeaderEpoch, Offset)>,
+        known: KnownDamage,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            segment: Arc::clone(segment),
+            end_offset: segment.next_offset(),
+            truncations: 0,
+            scan: scan_from(segment, 0)?.with_epochs(epochs),
+            known,
+            findings: ScanFindings::default(),
+        })
+    }
+
+    /// The offset at which the next segment to check begins.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.end_offset
+    }
+
+    /// Verifies the next batches, about `bytes_max` bytes. Returns how many bytes it has passed, and 0 at the end.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// Returns a shortage of memory, or that the segment has messages of the formats 0 and 1.
+    pub fn advance(&mut self, bytes_max: u64) -> io::Result<u64> {
+        let start = self.scan.position();
+        while !self.scan.is_at_end() && self.scan.position() - start < bytes_max {
+            match self.scan.intact_batch()? {
+                Some(header) => {
+                    self.findings.note_intact(&header, &self.known);
+                    self.scan.advance(&header);
+                }
+                None => self.findings.corrupt.push(self.scan.skip_damage()?),
+            }
+        }
+        Ok(self.scan.position() - start)
+    }
+
+    /// Makes the readers of the segment avoid its corrupt bytes, and logs new ones.
+    pub(crate) fn finish(self, topic_partition: &TopicPartition) -> ScanFindings {
+        let former = self.segment.corrupt_ranges();
+        for place in self.findings.corrupt.iter().filter(|place| !former.contains(place)) {
+            report_corrupt(topic_partition, &self.segment, place);
+        }
+        self.segment.set_corrupt_ranges(&self.findings.corrupt);
+        self.findings
+    }
+}
+
+impl PartitionLog {
+    /// Begins to check the first segment that has records from `offset` on. `None` if there is none. Blocks.
+    ///
+    /// # Errors
+    /// Returns the error of opening its file, unless that is missing.
+    pub fn begin_check(&self, offset: Offset) -> io::Result<Option<SegmentCheck>> {
+        let from = offset.max(self.reader.log_start_offset());
+        let segments = self.reader.segments.load();
+        let Some(segment) = segments.iter().find(|segment| segment.next_offset() > from) else { return Ok(None) };
+        let check = SegmentCheck::new(segment, self.reader.leader_epochs(), self.reader.known_damage())?;
+        Ok(Some(SegmentCheck { truncations: self.truncations, ..check }))
+    }
+
+    /// Records the result of a check that has reached its end, unless the segment has changed meanwhile. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn on_checked(&mut self, check: SegmentCheck) -> io::Result<()> {
+        let is_in_log = self.reader.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &check.segment));
+        if !is_in_log || check.truncations != self.truncations || !check.scan.is_at_end() {
+            return Ok(());
+        }
+        let findings = check.finish(&self.topic_partition);
+        self.change_damage(|damage| findings.apply_to(damage))
+    }
+}
+
+/// What a replica has at an offset that another one lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IntactRecords {
+    /// Verified batches without a gap, of which the first one contains the offset.
+    Found(Bytes),
+    /// A hole that is known, or corrupt bytes that no check has found yet.
+    Damaged {
+        /// The offset behind it.
+        end: Offset,
+        /// Whether an operator has given up these records.
+        is_accepted: bool,
+    },
+    /// The log has no record there, and knows of no damage. Compaction leaves such gaps.
+    Gap {
+        /// The offset behind it.
+        end: Offset,
+    },
+    /// The offset is outside the local log.
+    Absent {
+        /// The first later offset at which the log may have a record, or the largest offset.
+        end: Offset,
+    },
+}
+
+impl LogReader {
+    /// Reads and verifies the batches with the given offsets, about `bytes_max` bytes at most. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn read_intact(&self, offsets: &Range<Offset>, bytes_max: usize) -> Result<IntactRecords, ReadError> {
+        let offset = offsets.start;
+        let local_start = self.local_log_start_offset();
+        if offset < local_start {
+            return Ok(IntactRecords::Absent { end: local_start });
+        }
+        let known = self.known_damage();
+        if let Some(hole) = known.holes().find(|hole| hole.offsets.contains(&offset)) {
+            let is_accepted = hole.kind == super::DamageKind::Accepted;
+            return Ok(IntactRecords::Damaged { end: hole.offsets.end, is_accepted });
+        }
+        let segments = self.segments.load_full();
+        let Some(segment) = segments.iter().find(|segment| segment.next_offset() > offset) else {
+            return Ok(IntactRecords::Absent { end: Offset(i64::MAX) });
+        };
+        read_intact(segment, self.leader_epochs(), offsets, bytes_max).map_err(ReadError::of(segment))
+    }
+}
+
+fn read_intact(
+    segment: &Segment,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    offsets: &Range<Offset>,
+    bytes_max: usize,
+) -> io::Result<IntactRecords> {
+    // The batch before the first one confirms its offset.
+    let mut scan = scan_from(segment, segment.position_before(offsets.start)?)?.with_epochs(epochs);
+    let mut records = Vec::new();
+    let mut wanted = offsets.start;
+    let mut lacking = IntactRecords::Gap { end: segment.next_offset() };
+    while !scan.is_at_end() && wanted < offsets.end && records.len() < bytes_max {
+        let Some(header) = scan.intact_batch()? else {
+            let place = scan.skip_damage()?;
+            if overlap(&place.offsets, &(wanted..wanted.plus(1))).is_some() {
+                lacking = IntactRecords::Damaged { end: place.offsets.end, is_accepted: false };
+                break;
+            }
+            continue;
+        };
+        if header.base_offset > wanted.0 {
+            lacking = IntactRecords::Gap { end: Offset(header.base_offset) };
+            break;
+        }
+        if header.last_offset() >= wanted.0 {
+            records.extend_from_slice(scan.bytes(&header)?);
+            wanted = Offset(header.last_offset() + 1);
+        }
+        scan.advance(&header);
+    }
+    Ok(if records.is_empty() { lacking } else { IntactRecords::Found(records.into()) })
+}
+
+/// Begins to read a segment from the disk. A file that is missing counts as corrupt.
+pub(crate) fn scan_from(segment: &Segment, position: u64) -> io::Result<SegmentScan> {
+    // In this order, because the segment may grow: all batches within the size then end before the offset.
+    let size_bytes = segment.size_bytes();
+    let offsets = segment.base_offset()..segment.next_offset();
+    let file = match segment.open_file("log") {
+        Ok(file) => Some(file),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    Ok(SegmentScan::new(Arc::new(CheckedFile(file)), position..size_bytes, offsets))
+}
+
+/// A file that is read past the page cache. Pages that the disk cannot read appear as zeros, and so count as damage:
+/// a bad sector in old records must not take a whole log directory offline.
+#[derive(Debug)]
+struct CheckedFile(Option<Arc<dyn DiskFile>>);
+
+impl DiskFile for CheckedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let Some(file) = &self.0 else { return Ok(0) };
+        match file.read_past_cache(buffer, position) {
+            Err(error) if Fault::of(&error) == Fault::Disk => {}
+            read => return read,
+        }
+        for (page, at) in buffer.chunks_mut(PAGE_BYTES).zip((position..).step_by(PAGE_BYTES)) {
+            let count = file.read_past_cache(page, at).unwrap_or(0);
+            page[count..].fill(0);
+        }
+        Ok(buffer.len())
+    }
+
+    fn read_in_memory(&self, _: &mut [u8], _: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    fn size_bytes(&self) -> io::Result<u64> {
+        self.0.as_ref().map_or(Ok(0), |file| file.size_bytes())
+    }
+
+    fn is_in_memory(&self, _: u64, _: usize) -> bool {
+        false
+    }
+
+    fn region_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    fn load(&self, _: u64, _: usize) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn write_vectored_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn set_size(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn reserve(&self, _: u64, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

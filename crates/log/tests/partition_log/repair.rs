@@ -1,0 +1,278 @@
+//! A log notices which records it has lost, fails to read only those, and gets them back from a healthy copy.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use dohle_config::TopicConfig;
+use dohle_log::{
+    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError, RepairStep,
+    TruncationCause, Waiting,
+};
+use dohle_model::{DirectoryId, LeaderEpoch, Offset, Uuid};
+use dohle_protocol::compression::Compression;
+use dohle_protocol::record_batch::BatchBuilder;
+use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
+use dohle_protocol::validation::ValidatedBatch;
+use dohle_seams::simulated::SimulatedDisk;
+use dohle_seams::{Disk, OpenMode};
+
+use crate::support::*;
+
+/// Five segments. A batch has three records.
+const BATCHES: u32 = 60;
+const END: Offset = Offset(180);
+
+fn filled() -> (Arc<SimulatedDisk>, PartitionLog) {
+    let disk = disk(1);
+    let meta = MetaProperties { cluster_id: "c".to_owned(), node_id: 1, directory_id: DirectoryId(Uuid([1; 16])) };
+    LogDirectory::format(&*disk, "/logs".as_ref(), &meta).unwrap();
+    let mut log = open(&disk);
+    fill(&mut log, BATCHES);
+    flush(&mut log);
+    (disk, log)
+}
+
+fn closed() -> Arc<SimulatedDisk> {
+    let (disk, mut log) = filled();
+    log.close().unwrap();
+    disk
+}
+
+fn reopen(disk: &Arc<SimulatedDisk>, clean_shutdown: bool) -> PartitionLog {
+    let options = OpenOptions { has_current_segments: true, has_other_replicas: true, ..options(disk, config()) };
+    // After a crash, the checkpoint may be older than all records.
+    let recovery_point = if clean_shutdown { END } else { Offset(0) };
+    PartitionLog::open(OpenOptions { clean_shutdown, recovery_point, ..options }).unwrap()
+}
+
+fn segment_names(disk: &SimulatedDisk) -> Vec<String> {
+    names(disk).into_iter().filter(|name| name.ends_with(".log")).collect()
+}
+
+fn base_of(name: &str) -> i64 {
+    name[..20].parse().unwrap()
+}
+
+fn remove_segment(disk: &SimulatedDisk, name: &str) {
+    names(disk).iter().filter(|it| it.starts_with(&name[..20])).for_each(|it| disk.remove_file(&path(it)).unwrap());
+}
+
+fn damage(log: &PartitionLog) -> Vec<(DamageKind, Range<i64>)> {
+    log.reader().damage().into_iter().map(|it| (it.kind, it.offsets.start.0..it.offsets.end.0)).collect()
+}
+
+fn check(log: &mut PartitionLog) {
+    let mut offset = Offset(0);
+    while let Some(mut check) = log.begin_check(offset).unwrap() {
+        while check.advance(1000).unwrap() > 0 {}
+        offset = check.end_offset();
+        log.on_checked(check).unwrap();
+    }
+}
+
+/// Asserts that reading fails exactly within the known holes, and returns nothing else than intact batches.
+fn assert_only_holes_fail(log: &PartitionLog) {
+    let reader = log.reader();
+    for offset in (0..reader.log_end_offset().0).map(Offset) {
+        let is_hole =
+            reader.damage().iter().any(|it| it.kind == DamageKind::Unreadable && it.offsets.contains(&offset));
+        match reader.read(offset, 100_000, reader.log_end_offset(), true, Waiting::ForDisk) {
+            Ok(slice) if !is_hole => {
+                let batches = batches_of(bytes_of(&slice));
+                assert_eq!(batches.iter().map(|batch| batch.len()).sum::<usize>(), slice.size_bytes);
+                assert_eq!(batches[0][..8], (offset.0 / 3 * 3).to_be_bytes(), "at {offset}");
+            }
+            Err(ReadError::Damaged(_)) if is_hole => {}
+            other => panic!("{other:?} at {offset}"),
+        }
+    }
+}
+
+fn repair(disk: &Arc<SimulatedDisk>, log: &mut PartitionLog, source: &PartitionLog) -> std::io::Result<()> {
+    let directory =
+        LogDirectory::open(Arc::clone(disk) as Arc<dyn Disk>, "/logs".as_ref()).map_err(std::io::Error::other)?;
+    for segment in log.reader().damaged_segments() {
+        log.roll(NOW)?;
+        let flushed = log.flush_work().run()?;
+        log.on_flushed(flushed);
+        let mut repair = log.plan_repair(segment.offsets.start, NOW).unwrap().begin()?;
+        loop {
+            match repair.advance(1000)? {
+                RepairStep::Copied(_) => {}
+                RepairStep::Complete => break,
+                RepairStep::Lacks(hole) => match source.reader().read_intact(&hole, 1000).unwrap() {
+                    IntactRecords::Found(records) => repair.add(&records, &hole)?,
+                    IntactRecords::Damaged { end, .. } => repair.leave_out(end),
+                    other => panic!("{other:?}"),
+                },
+            }
+        }
+        let name = &options(disk, config()).topic_partition;
+        let mut keeper = directory.truncation_keeper(name, TruncationCause::Replacement, NOW, 0);
+        log.replace_damaged(repair.finish()?, &mut keeper)?.unwrap();
+    }
+    Ok(())
+}
+
+#[test]
+fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
+    let (_, healthy) = filled();
+    let batch_bytes = usize::try_from(healthy.reader().size_bytes()).unwrap() / BATCHES as usize;
+    let (disk, _) = filled();
+    let segments = segment_names(&disk);
+    let per_segment = usize::try_from(base_of(&segments[1]) / 3).unwrap();
+    let last = BATCHES as usize - 1;
+    for batch in [0, 1, per_segment - 1, per_segment, last - 1, last] {
+        for at in (0..62).chain([batch_bytes - 1]) {
+            let (disk, mut log) = filled();
+            disk.flip_bit(&path(&segments[batch / per_segment]), batch % per_segment * batch_bytes + at);
+            check(&mut log);
+            let first = i64::try_from(batch).unwrap() * 3;
+            assert_eq!(damage(&log), [(DamageKind::Unreadable, first..first + 3)], "byte {at} of batch {batch}");
+            assert_only_holes_fail(&log);
+            repair(&disk, &mut log, &healthy).unwrap();
+            assert_eq!(
+                (damage(&log), all_records(&log)),
+                (vec![], all_records(&healthy)),
+                "byte {at} of batch {batch}"
+            );
+        }
+    }
+}
+
+#[test]
+fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
+    let (disk, healthy) = filled();
+    let segments = segment_names(&disk);
+    for (at, name) in segments.iter().enumerate() {
+        let end = segments.get(at + 1).map_or(END.0, |next| base_of(next));
+        let kind = if end == END.0 { DamageKind::LostEnd } else { DamageKind::Unreadable };
+        for (is_clean, is_removed) in [(true, true), (true, false), (false, true), (false, false)] {
+            let disk = closed();
+            if is_removed {
+                remove_segment(&disk, name);
+            } else {
+                disk.open(&path(name), OpenMode::ReadWrite).unwrap().set_size(400).unwrap();
+            }
+            let expected = [(kind, base_of(name) + if is_removed { 0 } else { 3 }..end)];
+            assert_eq!(damage(&reopen(&disk, is_clean)), expected, "{name} {is_clean} {is_removed}");
+            disk.power_loss();
+            let mut log = reopen(&disk, false);
+            assert_eq!(damage(&log), expected, "{name} {is_clean} {is_removed}, after another crash");
+            assert_only_holes_fail(&log);
+            if kind == DamageKind::Unreadable {
+                repair(&disk, &mut log, &healthy).unwrap();
+                assert_eq!((damage(&log), all_records(&log)), (vec![], all_records(&healthy)));
+            }
+        }
+    }
+}
+
+#[test]
+fn gap_of_unknown_history_is_no_damage_but_an_orphaned_index_is_evidence() {
+    let disk = closed();
+    let segments = segment_names(&disk);
+    remove_segment(&disk, &segments[0]);
+    remove_segment(&disk, &segments[2]);
+    disk.remove_file(&path(&segments[3])).unwrap();
+    // Another program has used the files, so the list of segments does not count.
+    let mut log = reopen_cleanly(&disk, END);
+    check(&mut log);
+    assert_eq!(damage(&log), [(DamageKind::Unreadable, base_of(&segments[3])..base_of(&segments[4]))]);
+    let gap = Offset(base_of(&segments[2]));
+    let found = log.reader().read_intact(&(gap..END), 1000).unwrap();
+    assert_eq!(found, IntactRecords::Gap { end: Offset(base_of(&segments[3])) });
+}
+
+#[test]
+fn removals_and_power_cuts_raise_no_false_alarm() {
+    for changes in 0..80 {
+        let (disk, mut log) = filled();
+        log.update_config(Arc::new(TopicConfig { retention_bytes: 9000, ..config() }));
+        disk.fail_after(Some(changes));
+        let _ = log.delete_old_segments(END, NOW).and_then(|_| log.truncate_to(Offset(130)));
+        disk.fail_after(None);
+        if changes % 2 == 0 {
+            disk.power_loss();
+        }
+        assert_eq!(damage(&reopen(&disk, false)), [], "after {changes} changes");
+    }
+}
+
+#[test]
+fn repair_survives_a_power_cut_at_any_point() {
+    let (_, healthy) = filled();
+    for changes in 0.. {
+        let (disk, mut log) = filled();
+        disk.flip_bit(&path(&segment_names(&disk)[1]), 1000);
+        check(&mut log);
+        disk.fail_after(Some(changes));
+        let is_done = repair(&disk, &mut log, &healthy).is_ok();
+        disk.fail_after(None);
+        disk.power_loss();
+        let options = OpenOptions { recovery_point: END, has_current_segments: true, ..options(&disk, config()) };
+        let mut log = PartitionLog::open(options).unwrap();
+        assert_only_holes_fail(&log);
+        repair(&disk, &mut log, &healthy).unwrap();
+        assert_eq!((damage(&log), all_records(&log)), (vec![], all_records(&healthy)), "after {changes} changes");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn unreadable_sectors_and_truncations_leave_the_log_usable() {
+    let (disk, mut log) = filled();
+    let segments = segment_names(&disk);
+    disk.break_file(&path(&segments[1]));
+    disk.flip_bit(&path(&segments[3]), 1000);
+    check(&mut log);
+    let [(_, broken), (_, flipped)] = &damage(&log)[..] else { panic!("{:?}", damage(&log)) };
+    assert_eq!(*broken, base_of(&segments[1])..base_of(&segments[2]));
+    log.truncate_to(Offset(flipped.end)).unwrap();
+    assert_eq!((log.reader().log_end_offset().0, damage(&log).len()), (flipped.start, 1));
+    fill(&mut log, 3);
+    assert_only_holes_fail(&log);
+}
+
+#[test]
+fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
+    let write = |disk: &Arc<SimulatedDisk>| {
+        let mut log = open(disk);
+        for (sequence, is_commit) in [(0, false), (1, true)] {
+            let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
+            batch.record(NOW, None, Some(b"value"), &[]);
+            let marker = TransactionMarker { is_commit, coordinator_epoch: 1 }.encode(7, 0, NOW);
+            for bytes in [batch.build(), marker] {
+                let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
+                log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
+                log.roll(NOW).unwrap();
+            }
+        }
+        log.close().unwrap();
+        log
+    };
+    let aborted = |log: &PartitionLog| {
+        let read = log.reader().read_committed(Offset(0), 1000, Offset(4), true, Waiting::ForDisk);
+        read.map(|(_, aborted)| aborted.iter().map(|it| it.first_offset.0).collect::<Vec<_>>()).ok()
+    };
+    let healthy = write(&disk(1));
+    let (disk, _) = filled();
+    disk.remove_directory_all(FOLDER.as_ref()).unwrap();
+    write(&disk);
+    let reopen = |clean_shutdown| {
+        let options = OpenOptions { clean_shutdown, has_current_segments: true, ..options(&disk, config()) };
+        PartitionLog::open(options).unwrap()
+    };
+    disk.remove_file(&path("00000000000000000001.txnindex")).unwrap();
+    assert_eq!(aborted(&reopen(true)), Some(vec![0]));
+
+    // Without the later snapshots, the start takes the commit for the end of both transactions.
+    remove_segment(&disk, "00000000000000000001.log");
+    names(&disk).iter().filter(|it| it.ends_with(".snapshot")).for_each(|it| disk.remove_file(&path(it)).unwrap());
+    let mut log = reopen(false);
+    assert_eq!(aborted(&log), None);
+    repair(&disk, &mut log, &healthy).unwrap();
+    assert_eq!((aborted(&log), log.producers()), (Some(vec![0]), healthy.producers()));
+}

@@ -1,0 +1,172 @@
+//! Reads segments to find damage: all of a log directory in turn, and single ones on request.
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dohle_log::{CheckProgress, SegmentCheck};
+use dohle_model::Offset;
+use dohle_seams::{Fault, OffloadExt};
+use tokio::time::{Instant, sleep};
+
+use super::{RepairSettings, STEP_BYTES, pace, rate_limit};
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::partition::Partition;
+use crate::replica_manager::{ReplicaManager, SHORTAGE_PAUSE};
+use crate::traffic::rate_limit::RateLimit;
+
+/// After a start, the disk first serves the replicas that catch up.
+const FIRST_DELAY: Duration = Duration::from_secs(300);
+/// How often the position of the background check is stored.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// The shortest pause between two passes, whatever the configuration.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// Checks all logs of a directory again and again. Ends if the directory fails.
+pub(crate) async fn run_in_turn(manager: Weak<ReplicaManager>, position: usize, settings: RepairSettings) {
+    let Some(interval) = settings.check_interval else { return };
+    let limit = rate_limit(settings.check_bytes_per_second);
+    let mut pause_min = FIRST_DELAY.min(interval);
+    loop {
+        let Some(pause) = manager.upgrade().map(|it| it.time_until_check(position, interval)) else { return };
+        sleep(pause.max(pause_min).max(PAUSE_MIN)).await;
+        pause_min = Duration::ZERO;
+        let Some(manager) = manager.upgrade() else { return };
+        let directory = Arc::clone(&manager.directories()[position]);
+        if directory.unless_failed(manager.check_directory(&directory, &limit)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Carries out the checks that operators and failed reads ask for, a segment of each in turn. Never returns while the
+/// manager exists.
+pub(crate) async fn run_requested(manager: Weak<ReplicaManager>, limit: Arc<RateLimit>) {
+    let Some(shared) = manager.upgrade().map(|manager| Arc::clone(manager.shared())) else { return };
+    let repairs = &shared.repairs;
+    loop {
+        let first = repairs.requested.lock().front().cloned();
+        let Some(mut request) = first else {
+            repairs.has_request.notified().await;
+            continue;
+        };
+        let next = match request.partition.upgrade() {
+            Some(partition) => check_segment(&partition, request.offsets.start, &limit).await,
+            None => None,
+        };
+        let mut requested = repairs.requested.lock();
+        requested.pop_front();
+        if let Some(next) = next.filter(|next| *next < request.offsets.end) {
+            request.offsets.start = next;
+            requested.push_back(request);
+        }
+    }
+}
+
+impl ReplicaManager {
+    fn time_until_check(&self, position: usize, interval: Duration) -> Duration {
+        let progress = self.directories()[position].log_directory().check_progress();
+        let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else { return Duration::ZERO };
+        let age_ms = self.environment().clock.now_ms().saturating_sub(began_ms);
+        interval.saturating_sub(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
+    }
+
+    /// Makes one pass over the logs of a directory, or completes the one that a shutdown has interrupted.
+    async fn check_directory(&self, directory: &Arc<HostedDirectory>, limit: &RateLimit) {
+        let clock = &self.environment().clock;
+        let mut progress = directory.log_directory().check_progress();
+        let resumed = progress.next.take();
+        if resumed.is_none() {
+            progress.began_ms = Some(clock.now_ms());
+        }
+        let mut stored_at = Instant::now();
+        for partition in self.partitions_in(directory) {
+            let name = partition.topic_partition();
+            let mut offset = match &resumed {
+                Some((first, _)) if name < first => continue,
+                Some((first, offset)) if name == first => *offset,
+                _ => Offset(0),
+            };
+            // Later records wait for the next pass, or a busy partition would keep the others from being checked.
+            let end = partition.reader().log_end_offset();
+            while offset < end
+                && let Some(next) = check_segment(&partition, offset, limit).await
+            {
+                offset = next;
+                if stored_at.elapsed() >= PROGRESS_INTERVAL {
+                    store(directory, CheckProgress { next: Some((name.clone(), offset)), ..progress.clone() }).await;
+                    stored_at = Instant::now();
+                }
+            }
+        }
+        store(directory, CheckProgress { completed_ms: Some(clock.now_ms()), ..progress }).await;
+        tracing::debug!(directory = %directory.path().display(), "checked all segments of a log directory");
+    }
+}
+
+async fn store(directory: &Arc<HostedDirectory>, progress: CheckProgress) {
+    let at = Arc::clone(directory);
+    let write = move || {
+        let _operation = at.operation();
+        if let Err(error) = at.log_directory().write_check_progress(progress) {
+            at.fail(&error);
+        }
+    };
+    directory.pools().upkeep.run(write).await;
+}
+
+/// Checks the first segment with records from `offset` on. Returns where the next one begins, and `None` at the end of
+/// the log, or if the partition is offline.
+async fn check_segment(partition: &Arc<Partition>, offset: Offset, limit: &RateLimit) -> Option<Offset> {
+    let mut check = loop {
+        match on_disk(partition, move |it| it.with_open_log(|log| log.begin_check(offset))).await?? {
+            Ok(check) => break check?,
+            Err(error) if Fault::of(&error) == Fault::Shortage => sleep(SHORTAGE_PAUSE).await,
+            Err(error) => {
+                report_unchecked(partition, offset, &error);
+                return None;
+            }
+        }
+    };
+    let end = check.end_offset();
+    loop {
+        let advance = move |_: &Partition| (check.advance(STEP_BYTES), check);
+        let (advanced, unfinished) = on_disk(partition, advance).await?;
+        check = unfinished;
+        match advanced {
+            Ok(0) => break,
+            Ok(size_bytes) => pace(limit, size_bytes).await,
+            Err(error) => {
+                report_unchecked(partition, offset, &error);
+                return Some(end);
+            }
+        }
+    }
+    on_disk(partition, move |it| it.on_checked(check)).await?;
+    Some(end)
+}
+
+fn report_unchecked(partition: &Partition, offset: Offset, error: &io::Error) {
+    tracing::warn!(topic_partition = %partition.topic_partition(), %offset, %error, "cannot check a segment");
+}
+
+/// Runs blocking work for a partition. Returns `None` if that is closed, or once its directory has failed.
+pub(super) async fn on_disk<T: Send + 'static>(
+    partition: &Arc<Partition>,
+    work: impl FnOnce(&Partition) -> T + Send + 'static,
+) -> Option<T> {
+    let directory = partition.directory();
+    let partition = Arc::clone(partition);
+    let work = move || (!partition.is_closed()).then(|| work(&partition));
+    directory.unless_failed(directory.pools().upkeep.run(work)).await?
+}
+
+impl Partition {
+    fn on_checked(&self, check: SegmentCheck) {
+        let _operation = self.directory().operation();
+        if let Some(Err(error)) = self.with_open_log(|log| log.on_checked(check)) {
+            self.fail(&error);
+        }
+        self.note_damage();
+    }
+}

@@ -1,0 +1,166 @@
+//! What operators learn about damage, and how they accept a loss.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dohle_log::DamageKind;
+use dohle_model::{BrokerId, Offset, TopicPartition};
+use dohle_protocol::ErrorCode;
+
+use crate::directories::hosted_directory::HostedDirectory;
+use crate::partition::Partition;
+use crate::replica_manager::ReplicaManager;
+
+/// What can become of records that a replica lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Prospect {
+    /// Another replica has them, or may have them.
+    Repair {
+        /// Why the repair has to wait, if it has.
+        obstacle: Option<String>,
+    },
+    /// None of the replicas that answer can provide them.
+    Lost {
+        /// The replicas that do not answer.
+        absent: Vec<BrokerId>,
+    },
+    /// They were lost from the end of the log, and other records get their offsets.
+    Reused,
+}
+
+impl Prospect {
+    /// Whether all replicas are known to lack the records.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::Repair { .. } => false,
+            Self::Lost { absent } => absent.is_empty(),
+            Self::Reused => true,
+        }
+    }
+}
+
+/// Records that a replica of this broker lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DamageReport {
+    /// The partition.
+    pub topic_partition: TopicPartition,
+    /// Their offsets.
+    pub offsets: Range<Offset>,
+    /// What can become of them.
+    pub prospect: Prospect,
+}
+
+/// Why a loss was not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum AcceptLossError {
+    /// The replica does not count these records as lost.
+    #[error("these records are not known to be lost: they have been repaired, or another replica may have them")]
+    NotLost,
+    /// Some replicas have not answered.
+    #[error("the brokers {0:?} may have these records, and do not answer")]
+    Absent(Vec<i32>),
+    /// The disk has failed, or is full.
+    #[error("the decision cannot be stored: {0}")]
+    Storage(#[from] std::io::Error),
+}
+
+impl AcceptLossError {
+    /// The error code returned to the client.
+    #[must_use]
+    pub fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::NotLost => ErrorCode::InvalidRequest,
+            Self::Absent(_) => ErrorCode::ReplicaNotAvailable,
+            Self::Storage(_) => ErrorCode::KafkaStorageError,
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// All records that the replicas of this broker are known to lack, except those that were given up.
+    #[must_use]
+    pub fn damage(&self) -> Vec<DamageReport> {
+        let damaged: Vec<_> =
+            self.shared().repairs.damaged.lock().values().filter_map(|(it, _)| it.upgrade()).collect();
+        damaged.iter().filter(|it| !it.is_closed()).flat_map(|partition| partition.damage_reports()).collect()
+    }
+
+    /// The partitions with a requested check that has not ended.
+    #[must_use]
+    pub fn partitions_being_checked(&self) -> Vec<Arc<Partition>> {
+        self.shared().repairs.requested.lock().iter().filter_map(|request| request.partition.upgrade()).collect()
+    }
+
+    /// The time since the background check has last completed a pass over a log directory. `None` if it never has.
+    #[must_use]
+    pub fn last_check_age(&self, directory: &HostedDirectory) -> Option<Duration> {
+        let completed_ms = directory.log_directory().check_progress().completed_ms?;
+        let age_ms = self.environment().clock.now_ms().saturating_sub(completed_ms);
+        Some(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
+    }
+
+    /// The number of segments that repairs have replaced since the start.
+    #[must_use]
+    pub fn repaired_segments(&self) -> u64 {
+        self.shared().repairs.repaired_segments.load(Ordering::Relaxed)
+    }
+}
+
+impl Partition {
+    fn damage_reports(&self) -> Vec<DamageReport> {
+        let diagnosis = self.diagnosis();
+        let repair = Prospect::Repair { obstacle: diagnosis.obstacle };
+        let lost = Prospect::Lost { absent: diagnosis.absent };
+        let mut reports: Vec<DamageReport> = Vec::new();
+        let mut add = |offsets: Range<Offset>, prospect: &Prospect| match reports.last_mut() {
+            _ if offsets.is_empty() => {}
+            Some(last) if last.offsets.end == offsets.start && last.prospect == *prospect => {
+                last.offsets.end = offsets.end
+            }
+            _ => {
+                let topic_partition = self.topic_partition().clone();
+                reports.push(DamageReport { topic_partition, offsets, prospect: prospect.clone() });
+            }
+        };
+        for damage in self.reader().damage() {
+            let Range { mut start, end } = damage.offsets;
+            match damage.kind {
+                DamageKind::Accepted => {}
+                DamageKind::Reused => add(start..end, &Prospect::Reused),
+                DamageKind::LostEnd => add(start..end, &Prospect::Repair { obstacle: None }),
+                DamageKind::Unreadable => {
+                    for offsets in diagnosis.lost.iter().filter(|offsets| offsets.start < end) {
+                        add(start..offsets.start, &repair);
+                        add(start.max(offsets.start)..offsets.end.min(end), &lost);
+                        start = start.max(offsets.end);
+                    }
+                    add(start..end, &repair);
+                }
+            }
+        }
+        reports
+    }
+
+    /// Gives up records that no replica can provide. With `ignores_absent`, replicas that do not answer do not count.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// See [`AcceptLossError`].
+    pub fn accept_loss(&self, offsets: &Range<Offset>, ignores_absent: bool) -> Result<(), AcceptLossError> {
+        // Retention may have raised the start since the operator has seen it.
+        let start = offsets.start.max(self.reader().log_start_offset());
+        let includes = |report: &DamageReport| report.offsets.start <= start && offsets.end <= report.offsets.end;
+        let mut reports = self.damage_reports().into_iter().filter(includes);
+        let report = reports.find(|report| !matches!(report.prospect, Prospect::Repair { .. }));
+        match report.filter(|_| start < offsets.end).ok_or(AcceptLossError::NotLost)?.prospect {
+            Prospect::Lost { absent } if !absent.is_empty() && !ignores_absent => {
+                Err(AcceptLossError::Absent(absent.iter().map(|id| id.0).collect()))
+            }
+            Prospect::Reused => Ok(self.lock_log().accept_reuse(offsets)?),
+            _ => Ok(self.give_up(&(start..offsets.end))?),
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! `dohle recover check` and `dohle recover accept-loss`: has replicas verified, and gives up records that none of
+//! them has.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use dohle_client::admin::{ClusterDamage, DamagedRecords, counted};
+use dohle_client::{Admin, ClientError};
+use tokio::time::{Instant, sleep};
+
+use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a long check says that it goes on.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a check waits for brokers to repair what it has found, or to count it as lost.
+const REPAIR_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The options of `dohle recover check`.
+#[derive(Debug, Args)]
+pub struct CheckOptions {
+    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
+    #[arg(long, short, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+
+    /// File with properties of a Java client, for clusters with TLS or SASL
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<String>,
+
+    /// The topic
+    #[arg(long, value_name = "TOPIC")]
+    topic: String,
+
+    /// One of its partitions [default: all]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+}
+
+/// The options of `dohle recover accept-loss`.
+#[derive(Debug, Args)]
+pub struct AcceptLossOptions {
+    #[command(flatten)]
+    selection: CheckOptions,
+
+    /// Also give up records that a replica may have which does not answer
+    #[arg(long)]
+    ignore_absent: bool,
+
+    /// Do not ask for a confirmation
+    #[arg(long, short)]
+    yes: bool,
+
+    /// Only show what would happen
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+}
+
+/// Runs `dohle recover check`, and returns its exit status.
+#[must_use]
+pub fn check_replicas(options: &CheckOptions) -> ExitCode {
+    finish(block_on(check(options, &mut std::io::stdout())))
+}
+
+/// Runs `dohle recover accept-loss`, and returns its exit status.
+#[must_use]
+pub fn accept_loss(options: &AcceptLossOptions) -> ExitCode {
+    finish(block_on(accept(options, &mut std::io::stdin().lock(), &mut std::io::stdout())))
+}
+
+fn finish(ended: Ended) -> ExitCode {
+    let ended = ended.map_err(|failure| match failure {
+        Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
+            "{} The command needs Describe on the topic, and Alter on the cluster.",
+            error.message()
+        )),
+        Failure::Client(ClientError::Unsupported(_)) => {
+            Failure::text("The brokers run Apache Kafka or an earlier release.")
+        }
+        Failure::Client(error) => Failure::text(error.message()),
+        other => other,
+    });
+    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+}
+
+impl CheckOptions {
+    fn admin(&self) -> Result<Admin, Failure> {
+        let mut properties = optional_properties(self.command_config.as_deref())?;
+        match &self.bootstrap_server {
+            Some(servers) => properties.set("bootstrap.servers", servers),
+            None => properties.set_default("bootstrap.servers", "localhost:9092"),
+        }
+        Ok(Admin::new(prepare(&properties, "dohle-recover")?))
+    }
+
+    /// The brokers of each selected partition.
+    async fn replicas(&self, admin: &Admin) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
+        let topic = &self.topic;
+        let described = admin.list_topics().await?.remove(topic);
+        let described = described.ok_or_else(|| Failure::text(format!("The topic {topic} does not exist.")))?;
+        let selected =
+            described.partitions.into_iter().filter(|it| self.partition.is_none_or(|index| index == it.index));
+        let replicas: BTreeMap<_, _> = selected.map(|partition| (partition.index, partition.replicas)).collect();
+        match self.partition {
+            Some(index) if replicas.is_empty() => {
+                Err(Failure::text(format!("The topic {topic} has no partition {index}.")))
+            }
+            _ => Ok(replicas),
+        }
+    }
+
+    async fn damage(&self, admin: &Admin) -> Result<ClusterDamage, Failure> {
+        let (mut damage, _) = admin.describe_damage(&self.topic).await?;
+        damage.records.retain(|records| self.partition.is_none_or(|index| index == records.partition.1));
+        Ok(damage)
+    }
+}
+
+async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
+    let admin = options.admin()?;
+    let replicas = options.replicas(&admin).await?;
+    let before = options.damage(&admin).await?;
+    let mut begun = admin.check_replicas(&options.topic, options.partition).await?;
+    let mut reported_at = Instant::now();
+    let mut checked_at = Instant::now();
+    let damage = loop {
+        let damage = options.damage(&admin).await?;
+        // A broker that restarts forgets its checks.
+        begun.retain(|broker, _| damage.brokers.contains_key(broker));
+        let pending: usize = damage.brokers.values().map(|checks| checks.pending).sum();
+        let is_settled = damage.records.iter().all(|records| records.is_lost || records.obstacle.is_some());
+        if pending > 0 {
+            checked_at = Instant::now();
+        } else if is_settled || checked_at.elapsed() >= REPAIR_PATIENCE {
+            break damage;
+        }
+        if pending > 0 && reported_at.elapsed() >= PROGRESS_INTERVAL {
+            writeln!(out, "Waiting for the checks of {}.", counted(pending, "replica"))?;
+            reported_at = Instant::now();
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    let checked: usize = begun.values().map(Vec::len).sum();
+    writeln!(out, "Checked {} of {}.", counted(checked, "replica"), options.topic)?;
+    let mut is_well = damage.records.is_empty() && damage.omitted == 0;
+    for (index, brokers) in &replicas {
+        for broker in brokers.iter().filter(|broker| begun.get(broker).is_none_or(|indexes| !indexes.contains(index))) {
+            let topic = &options.topic;
+            writeln!(
+                out,
+                "Not checked: {topic}-{index} on broker {broker}, which is offline or runs another program."
+            )?;
+            is_well = false;
+        }
+    }
+    if let repaired @ 1.. = damage.repaired_segments().saturating_sub(before.repaired_segments()) {
+        writeln!(out, "Meanwhile, the brokers have repaired {}.", counted(repaired, "segment"))?;
+    }
+    for records in &damage.records {
+        writeln!(out, "{}: {records}", if records.is_lost_everywhere() { "Lost" } else { "Damaged" })?;
+    }
+    if damage.omitted > 0 {
+        writeln!(out, "The brokers know of {}.", counted(damage.omitted, "more damaged place"))?;
+    }
+    if is_well {
+        writeln!(out, "No damage remains.")?;
+    }
+    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn accept(options: &AcceptLossOptions, input: &mut dyn BufRead, out: &mut dyn Write) -> Ended {
+    let admin = options.selection.admin()?;
+    options.selection.replicas(&admin).await?;
+    let damage = options.selection.damage(&admin).await?;
+    let is_given_up =
+        |records: &&DamagedRecords| records.is_lost_everywhere() || (records.is_lost && options.ignore_absent);
+    let (lost, kept): (Vec<_>, Vec<_>) = damage.records.iter().partition(is_given_up);
+    for records in &kept {
+        writeln!(out, "Another replica may provide {records}.")?;
+    }
+    let awaits_absent = kept.iter().any(|records| records.is_lost);
+    if awaits_absent {
+        writeln!(out, "Start the brokers that do not answer. If they are gone for good, add --ignore-absent.")?;
+    }
+    let status = if awaits_absent { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+    if lost.is_empty() {
+        writeln!(out, "No records of {} are known to be lost, so nothing was changed.", options.selection.topic)?;
+        return Ok(status);
+    }
+    writeln!(out, "These records will be given up:")?;
+    for records in &lost {
+        writeln!(out, "  {records}")?;
+    }
+    writeln!(out, "Consumers will pass over them without an error. The brokers set the damaged files aside.")?;
+    writeln!(out, "If markers were among them, their transactions may hang, or count as committed.")?;
+    if options.dry_run {
+        writeln!(out, "Nothing was changed.")?;
+        return Ok(status);
+    }
+    if !options.yes {
+        confirm(input, out)?;
+    }
+    for records in &lost {
+        match admin.accept_loss(records, options.ignore_absent).await {
+            Ok(()) => {}
+            Err(error) if error.is_authorization_failure() => return Err(error.into()),
+            // A replica also learns of the decision from the others.
+            Err(_) if !overlaps_any(records, &options.selection.damage(&admin).await?) => {}
+            Err(error) => return Err(Failure::text(format!("Cannot give up {records}: {}", error.message()))),
+        }
+    }
+    writeln!(out, "Gave them up.")?;
+    if damage.omitted > 0 {
+        writeln!(out, "The brokers know of {}. Run the command again.", counted(damage.omitted, "more damaged place"))?;
+        return Ok(ExitCode::FAILURE);
+    }
+    Ok(status)
+}
+
+/// Whether the broker of `records` still reports some of them, or does not answer.
+fn overlaps_any(records: &DamagedRecords, damage: &ClusterDamage) -> bool {
+    let overlaps = |other: &DamagedRecords| {
+        let is_same_replica = other.partition == records.partition && other.broker == records.broker;
+        is_same_replica && other.offsets.start < records.offsets.end && records.offsets.start < other.offsets.end
+    };
+    !damage.brokers.contains_key(&records.broker) || damage.records.iter().any(overlaps)
+}
+
+fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Failure> {
+    write!(out, "Type yes to go on: ")?;
+    out.flush()?;
+    let mut answer = String::new();
+    input.read_line(&mut answer)?;
+    writeln!(out)?;
+    if answer.trim().eq_ignore_ascii_case("yes") {
+        return Ok(());
+    }
+    Err(Failure::text("Nothing was changed, because the answer was not yes. Without a terminal, add --yes."))
+}
