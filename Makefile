@@ -151,6 +151,10 @@ simulate-tiering: setup ## The same as simulate, with cheaper scenarios that all
 simulate-mirroring: setup ## The same as simulate, with cheaper scenarios that all have a mirror
 	$(SIMULATE) chaos::simulate_mirroring
 
+.PHONY: simulate-damage
+simulate-damage: setup ## The same as simulate, with cheaper scenarios that all damage replicas
+	$(SIMULATE) chaos::simulate_damage
+
 .PHONY: equal-meaning
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)
 	SEED=$(or $(SEED),0) cargo test --locked --workspace --test equal_meaning -- --ignored

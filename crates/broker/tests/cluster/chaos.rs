@@ -1,7 +1,7 @@
 //! Runs scenarios: random ones from seeds, and those that were kept in `plans/` because they once showed a fault.
 //!
 //! `make simulate SEEDS=500` runs many seeds, `make simulate SEED=17` one, and `make simulate PLAN=file` a scenario in
-//! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering` and `make simulate-mirroring`
+//! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering`, `-mirroring` and `-damage`
 //! take the same options, and generate cheaper scenarios for their subjects.
 #![expect(clippy::print_stdout, reason = "prints the results of all seeds")]
 #![expect(clippy::disallowed_methods, reason = "the threads and the files are outside the simulations")]
@@ -15,7 +15,7 @@ use std::sync::{Mutex, Once};
 use std::time::Duration;
 
 use crate::cases::{Cases, Totals};
-use crate::generator::{gentle_scenario, mirroring_scenario, scenario, tiering_scenario};
+use crate::generator::{damage_scenario, gentle_scenario, mirroring_scenario, scenario, tiering_scenario};
 use crate::runs::{Report, run};
 use crate::scenario::Scenario;
 use crate::shrinking::shrink;
@@ -193,6 +193,12 @@ fn mirror_survives_random_faults() {
     run_seeds(0, 4, mirroring_scenario).assert_reached(&cases);
 }
 
+#[test]
+fn damaged_replicas_are_repaired_after_random_faults() {
+    let cases = ["repaired segments", "replicas damaged at their end", "replicas damaged before their end"];
+    run_seeds(0, 4, damage_scenario).assert_reached(&cases);
+}
+
 /// The comment of each scenario says what it is for. Most have shown a fault.
 #[test]
 fn cluster_survives_kept_scenarios() {
@@ -242,4 +248,10 @@ fn simulate_tiering() {
 #[ignore = "run it with `make simulate-mirroring`"]
 fn simulate_mirroring() {
     run_as_told(mirroring_scenario);
+}
+
+#[test]
+#[ignore = "run it with `make simulate-damage`"]
+fn simulate_damage() {
+    run_as_told(damage_scenario);
 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::archive::{self, ARCHIVE};
 use crate::model::Reason;
 use crate::site::operator::PREFERRED;
-use crate::site::{Site, wait_for};
+use crate::site::{HAS_STALLS, Site, wait_for};
 use crate::stage::Stage;
 
 /// The time in which all running brokers learn of a change.
@@ -105,7 +105,10 @@ impl Intervention {
             Self::Crash(node, fate) => crash(site, node, fate, duration).await,
             Self::BucketOutage => disturb_bucket(true, Faults::default()).await,
             Self::BucketFailures => disturb_bucket(false, Faults { stalls: 0, ..Faults::each(8) }).await,
-            Self::BucketStalls => disturb_bucket(false, Faults::each(3)).await,
+            Self::BucketStalls => {
+                HAS_STALLS.set(true);
+                disturb_bucket(false, Faults::each(3)).await;
+            }
             Self::LateWrites => disturb_bucket(false, Faults { late_writes: 30, ..Faults::default() }).await,
             Self::BeginTiering => stage.begin_tiering().await,
             Self::EndTiering => end_tiering(stage).await,

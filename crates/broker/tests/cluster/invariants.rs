@@ -39,7 +39,8 @@ pub(crate) fn check_replicas_are_equal(cluster: &Cluster, partition: &str) {
     let mut replicas: Vec<(u8, Batches)> = hosting.map(|(node, disk)| (node, batches(disk, partition))).collect();
     assert!(replicas.len() >= 2, "{partition} is on the disks of {} nodes only", replicas.len());
     // The bucket may have all records of a replica. The model checks that.
-    replicas.retain(|(_, batches)| !batches.is_empty());
+    let is_tiered = |node: u8| cluster.disk(node).facts(&folder.join("remote-log-start")).unwrap().is_some();
+    replicas.retain(|(node, batches)| !batches.is_empty() || !is_tiered(*node));
     let Some((first, expected)) = replicas.first() else { return };
     let start = replicas.iter().filter_map(|(_, batches)| batches.keys().next().copied()).max().unwrap_or(0);
     for (node, batches) in &replicas[1..] {

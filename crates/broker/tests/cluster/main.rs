@@ -20,6 +20,7 @@ mod connections;
 mod controllers;
 mod coordinator_moves;
 mod coordinators;
+mod damaged_replicas;
 mod deleted_divergence;
 mod disasters;
 mod distance;

@@ -29,6 +29,7 @@ use crate::queue::{self, Queue};
 use crate::queue_resets::RewoundGroup;
 use crate::readers::{self, Readers};
 use crate::scenario::{Clients, Scenario};
+use crate::site::HAS_STALLS;
 use crate::stage::{BUCKET_PROPERTIES, Stage};
 use crate::topics;
 use crate::transactions::COPIES;
@@ -400,6 +401,7 @@ async fn read_orders(stage: &Stage<'_>) -> Vec<Vec<(i64, String)>> {
 
 /// Runs a scenario. Panics at the first violation.
 pub(crate) fn run(scenario: &Scenario) -> Report {
+    HAS_STALLS.set(false);
     let history = Arc::<History>::default();
     let objects = scenario.has_bucket.then(|| Rc::new(Objects::new(&SimulatedBucket::new(scenario.randomness))));
     let world = RefCell::new(start(scenario, objects.as_deref()));

@@ -44,6 +44,8 @@ pub(crate) struct Stage<'a> {
     pub(crate) is_tiered: Cell<bool>,
     /// After a rebuild of the quorum or a restore, remote retention pauses for a day.
     pub(crate) has_stale_limits: Cell<bool>,
+    /// Until files have been damaged, no node may report or repair anything.
+    pub(crate) has_had_damage: Cell<bool>,
     /// The confirmed offset of the application in each cluster.
     positions: [Cell<i64>; 3],
 }
@@ -71,6 +73,7 @@ impl<'a> Stage<'a> {
             owner: Cell::new(MAIN),
             is_tiered: Cell::new(scenario.is_tiered(ARCHIVE)),
             has_stale_limits: Cell::default(),
+            has_had_damage: Cell::default(),
             positions: Default::default(),
         }
     }
@@ -108,6 +111,10 @@ impl<'a> Stage<'a> {
 
     pub(crate) fn has_application(&self, site: &Site<'_>) -> bool {
         site.history().partitions().contains(&INPUT)
+    }
+
+    pub(crate) fn may_be_tiered(&self, topic: &str) -> bool {
+        !self.scenario.tiering_of(topic).is_empty()
     }
 
     fn has_archive(&self, site: &Site<'_>) -> bool {
@@ -198,6 +205,11 @@ impl<'a> Stage<'a> {
         let home = self.home();
         home.wait_until_running().await;
         join_all(home.history().partitions().into_iter().map(|partition| home.check_replicas(partition))).await;
+        for node in home.nodes() {
+            let report = home.damage_of(node).await;
+            let has_right_count = self.has_had_damage.get() || report.repaired_segments == 0;
+            assert!(report.damage.is_empty() && has_right_count, "node {node} reports {report:?}");
+        }
         if self.has_archive(home) {
             self.check_archive(home).boxed_local().await;
         }

@@ -1,6 +1,7 @@
 //! What an operator does after the first faults of a scenario. These operations move the clients to another cluster, or
 //! lose records by design, so only the clients of `stage.rs` go on. All partitions are checked after each act.
 
+mod damage;
 pub(crate) mod mirror;
 mod recovery;
 mod restore;
@@ -12,6 +13,7 @@ use std::str::FromStr;
 
 use futures_util::FutureExt;
 
+pub(crate) use self::damage::Damage;
 pub(crate) use self::restore::Restore;
 pub(crate) use self::unclean_election::UncleanElection;
 use crate::scenario::Planned;
@@ -35,6 +37,7 @@ pub(crate) enum Operation {
     FailOver,
     /// The former source becomes a mirror.
     Reverse,
+    Damage(Damage),
     ElectUncleanly(UncleanElection),
     Restore(Restore),
     /// All controllers but this node lose their disks, and the quorum is rebuilt.
@@ -50,6 +53,7 @@ impl Operation {
             Self::CutOver => mirror::stop(stage, true).boxed_local().await,
             Self::FailOver => mirror::stop(stage, false).boxed_local().await,
             Self::Reverse => mirror::reverse(stage).boxed_local().await,
+            Self::Damage(damage) => damage.carry_out(stage).boxed_local().await,
             Self::ElectUncleanly(election) => election.carry_out(stage).boxed_local().await,
             Self::Restore(restore) => restore.carry_out(stage).boxed_local().await,
             Self::Recover(survivor) => recovery::recover(stage, survivor).boxed_local().await,
@@ -65,6 +69,7 @@ impl fmt::Display for Operation {
             Self::CutOver => write!(f, "cut-over"),
             Self::FailOver => write!(f, "fail-over"),
             Self::Reverse => write!(f, "reverse"),
+            Self::Damage(damage) => write!(f, "damage {damage}"),
             Self::ElectUncleanly(UncleanElection { stale, disk, former, returns }) => {
                 write!(f, "elect-uncleanly {stale} {disk} after {former}{}", if returns { " and back" } else { "" })
             }
@@ -98,6 +103,7 @@ impl FromStr for Operation {
                 Self::Restore(Restore { takes_over: kind == "take-over-from", is_former_dead: former == "dead" })
             }
             ["recover-from", survivor] => Self::Recover(node(survivor)?),
+            ["damage", damage] => Self::Damage(damage.parse()?),
             ["sweep"] => Self::Sweep,
             _ => return Err(()),
         })

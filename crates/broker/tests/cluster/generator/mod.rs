@@ -328,6 +328,24 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     if scenario.acts.is_empty() {
         generator.add_disasters(&mut scenario);
     }
+    if generator.below(3) > 0 {
+        generator.add_damage(&mut scenario);
+    }
+    scenario
+}
+
+/// A scenario with damaged replicas, and with few clients, which is cheap.
+pub(crate) fn damage_scenario(seed: u64) -> Scenario {
+    let generator = Generator::new(seed);
+    let mut scenario = deserted_scenario(&generator, seed);
+    generator.add_archive(&mut scenario);
+    if generator.below(3) == 0 {
+        scenario.clients.insert(Clients::Ledger);
+        scenario.topics.insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
+    }
+    for _ in 0..3 {
+        generator.add_damage(&mut scenario);
+    }
     scenario
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Generator, PERIOD, fits};
-use crate::acts::{Act, Operation, Restore, UncleanElection};
+use crate::acts::{Act, Damage, Operation, Restore, UncleanElection};
 use crate::archive::ARCHIVE;
 use crate::faults::Fault;
 use crate::interventions::{DiskFate, Intervention};
@@ -17,6 +17,8 @@ const BUCKET_PROPERTIES: &[(&str, &[&str])] =
     &[("follower.fetch.last.tiered.offset.enable", &["true"]), ("remote.log.copy.max.age.ms", &["6000"])];
 const LOCAL_RETENTIONS: [(&str, &str); 2] = [("local.retention.bytes", "1"), ("local.retention.ms", "1000")];
 const DURATIONS_MAX: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(2), Duration::from_secs(5)];
+/// The time after the last fault in which all brokers return.
+const CALM: Duration = Duration::from_secs(8);
 /// The first machine of the mirror has the next number.
 const MIRROR_MACHINES: u8 = 10;
 
@@ -75,7 +77,7 @@ impl Generator {
         } else {
             set(scenario, ARCHIVE, ("remote.storage.enable", "true"));
             if self.below(3) == 0 {
-                self.add_intervention(&mut scenario.faults, Intervention::EndTiering);
+                self.add_end_of_tiering(&mut scenario.faults);
             }
         }
         if scenario.has_crowd() && self.below(3) > 0 {
@@ -86,6 +88,26 @@ impl Generator {
         // The crowd expects a cluster to heal sooner than a stalled operation ends.
         let may_stall = !scenario.has_crowd();
         self.add_bucket_faults(&mut scenario.faults, may_stall);
+    }
+
+    /// It collides with most faults of nodes, and then follows them.
+    fn add_end_of_tiering(&self, planned: &mut Vec<Planned>) {
+        let fault = Fault::Intervention(Intervention::EndTiering);
+        self.add(planned, vec![fault.clone()]);
+        if planned.iter().all(|planned| planned.fault != fault) {
+            let begins = planned.iter().map(|planned| planned.ends).max().unwrap_or_default() + CALM;
+            planned.push(Planned { begins, ends: begins + Duration::from_millis(1), fault });
+        }
+    }
+
+    /// Lets replicas be damaged before the other acts. A mirror would read the damaged records, and the files of an
+    /// aged cluster are not those that its nodes have written.
+    pub(super) fn add_damage(&self, scenario: &mut Scenario) {
+        if scenario.mirror.is_none() && scenario.aged_without.is_none() {
+            let damage =
+                self.one_of(&[Damage::Running, Damage::Stopped, Damage::Stopped, Damage::Crashed, Damage::Clock]);
+            scenario.acts.insert(0, Act { operation: Operation::Damage(damage), faults: Vec::new() });
+        }
     }
 
     fn add_bucket_faults(&self, planned: &mut Vec<Planned>, may_stall: bool) {

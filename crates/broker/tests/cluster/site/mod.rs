@@ -4,6 +4,7 @@
 //! they can also kill nodes and look at disks.
 
 mod audit;
+pub(crate) mod damage;
 pub(crate) mod operator;
 pub(crate) mod records;
 
@@ -44,8 +45,10 @@ const ROUND_TRIP: Duration = Duration::from_millis(150);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Longer than any fault lasts.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a story waits for a condition.
+const PATIENCE: Duration = Duration::from_mins(1);
 /// Enough for several operations of a bucket that stall one after the other.
-const PATIENCE: Duration = Duration::from_mins(4);
+const PATIENCE_WITH_STALLS: Duration = Duration::from_mins(4);
 const STORY_MAX: Duration = Duration::from_mins(15);
 /// Each cluster has so many numbers for its machines.
 const MACHINES: u8 = 10;
@@ -59,6 +62,11 @@ const PROPERTIES: &str = "\
     metadata.max.idle.interval.ms=0\nauto.leader.rebalance.enable=false\nunclean.election.wait.ms=500\n\
     log.initial.task.delay.ms=0\nlog.retention.check.interval.ms=3000\nlog.segment.delete.delay.ms=500\n\
     log.cleaner.backoff.ms=1500\nlog.index.size.max.bytes=1024\ncontroller.quorum.fetch.timeout.ms=6000\n";
+
+thread_local! {
+    /// Whether operations of the bucket have been made to stall in the run on this thread.
+    pub(crate) static HAS_STALLS: Cell<bool> = const { Cell::new(false) };
+}
 
 /// A topic and an index.
 pub(crate) type Partition = (&'static str, i32);
@@ -148,6 +156,15 @@ pub(crate) fn simulate<T>(seed: u64, layouts: [Layout; 2], story: impl AsyncFnOn
     play(&world, story(&east, &west))
 }
 
+/// Runs one cluster until a story ends.
+pub(crate) fn simulate_one<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce(&Site<'_>) -> T) -> T {
+    let world = empty_world(seed, Duration::from_millis(10));
+    let site = Site::new(&world, seed, 0, layout, None);
+    site.format();
+    site.world().start(&site.machines());
+    play(&world, story(&site))
+}
+
 /// Runs one cluster until a story ends, and watches its bucket.
 pub(crate) fn simulate_with_bucket<T>(seed: u64, layout: Layout, story: impl AsyncFnOnce(&Site<'_>) -> T) -> T {
     let world = empty_world(seed, Duration::from_millis(10));
@@ -172,9 +189,10 @@ pub(crate) fn until<'a, T, E: std::fmt::Debug>(
     let (caller, started) = (Location::caller(), Instant::now());
     Box::pin(async move {
         loop {
+            let patience = if HAS_STALLS.get() { PATIENCE_WITH_STALLS } else { PATIENCE };
             match attempt().await {
                 Ok(result) => return result,
-                Err(last) => assert!(started.elapsed() < PATIENCE, "timed out at {caller} with {last:?}"),
+                Err(last) => assert!(started.elapsed() < patience, "timed out at {caller} with {last:?}"),
             }
             sleep((4 * STEP + started.elapsed() / 6).min(Duration::from_secs(1))).await;
         }

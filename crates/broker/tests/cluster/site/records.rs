@@ -294,7 +294,7 @@ impl Site<'_> {
         wait_for(read, |it| it.as_ref().is_ok_and(|it| it.last_stable_offset >= end)).await.unwrap().values
     }
 
-    fn segments(&self, node: u8, (topic, index): Partition) -> Vec<PathBuf> {
+    pub(super) fn segments(&self, node: u8, (topic, index): Partition) -> Vec<PathBuf> {
         let folder = PathBuf::from(format!("/data/{topic}-{index}"));
         let files = self.world().disk(self.machine(node)).list(&folder).unwrap_or_default();
         files.iter().filter(|file| file.name.ends_with(".log")).map(|file| folder.join(&file.name)).collect()

@@ -1,0 +1,276 @@
+//! While one replica has a committed record intact, damage to the others does not destroy it.
+
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+use dohle_seams::Disk;
+use tokio::time::sleep;
+
+use crate::site::damage::Wound;
+use crate::site::operator::{PREFERRED, Settings, UNCLEAN};
+use crate::site::{Layout, ONE, Partition, Site, simulate_one, until, wait_for};
+use crate::transactional::Versions;
+
+const TOPIC: &str = "events";
+const EVENTS: Partition = (TOPIC, 0);
+/// The first node stays up as the controller, and has no replica of the topic.
+const FOUR: Layout = Layout { nodes: 4, ..ONE };
+const REPLICAS: [u8; 3] = [2, 3, 4];
+const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+/// A byte of the records of a batch.
+const FLIP: Wound = Wound::Flip(65);
+const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+
+/// Writes [`VALUES`] in segments of three batches.
+async fn fill(site: &Site<'_>, settings: Settings<'_>) {
+    let min_isr = if site.layout == ONE { "1" } else { "2" };
+    let sizes = [("internal.segment.bytes", "220"), ("min.insync.replicas", min_isr)];
+    site.create_topic(TOPIC, 1, &[&sizes[..], settings].concat()).await;
+    if site.layout != ONE {
+        site.place(EVENTS, &REPLICAS.map(i32::from)).await;
+    }
+    site.write(EVENTS, &VALUES).await;
+}
+
+async fn assert_whole(site: &Site<'_>, expected: &[&str]) {
+    site.wait_for_repairs().await;
+    for node in site.wait_until_in_sync(EVENTS).await {
+        assert_eq!(site.stored(node, EVENTS, 0).values(), expected, "on node {node}");
+    }
+    assert_eq!(site.read(EVENTS).await.values(), expected);
+}
+
+async fn leader(site: &Site<'_>) -> i32 {
+    until(async || site.placement(EVENTS).await).await.leader_id
+}
+
+#[test]
+fn replicas_that_are_all_damaged_in_different_places_repair_each_other() {
+    simulate_one(1, FOUR, async |site| {
+        fill(site, &[]).await;
+        for node in REPLICAS {
+            site.stop(node).await;
+        }
+        site.wound_at(2, EVENTS, 4, Wound::LostSegment);
+        site.wound_at(2, EVENTS, 0, Wound::LostFile);
+        site.wound_at(3, EVENTS, 3, FLIP);
+        site.wound_at(4, EVENTS, 4, Wound::Cut(0));
+        for node in REPLICAS {
+            site.start(node).await;
+        }
+        for node in REPLICAS {
+            site.check_now(node, TOPIC).await;
+        }
+        assert_whole(site, &VALUES).await;
+        let folders = site.world().disk(3).list("/data".as_ref()).unwrap();
+        assert!(folders.iter().any(|it| it.name.ends_with("-stray")), "the damaged file is kept");
+    });
+}
+
+#[test]
+fn replica_that_has_lost_its_end_is_not_elected_after_a_clean_shutdown() {
+    for wound in [Wound::LostFolder, Wound::LostFile, Wound::Cut(0), FLIP] {
+        simulate_one(2, FOUR, async |site| {
+            fill(site, &[]).await;
+            for node in [4, 3, 2] {
+                site.stop(node).await;
+            }
+            site.wound_at(2, EVENTS, 9, wound);
+            site.start(2).await;
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(leader(site).await, -1, "{wound:?}");
+            site.start(3).await;
+            site.start(4).await;
+            assert_whole(site, &VALUES).await;
+        });
+    }
+}
+
+#[test]
+fn damaged_leader_yields_until_it_is_repaired() {
+    simulate_one(3, FOUR, async |site| {
+        site.stop(2).await;
+        site.world().reconfigure(2, "\nlog.repair.io.max.bytes.per.second=20\n");
+        site.start(2).await;
+        fill(site, &[]).await;
+        site.wound_at(2, EVENTS, 1, FLIP);
+        site.check_now(2, TOPIC).await;
+        wait_for(async || leader(site).await, |leader| *leader == 3).await;
+        site.wait_until_in_sync(EVENTS).await;
+        site.elect(PREFERRED).await;
+        assert_eq!(site.damage_of(2).await.damage.len(), 1, "the repair is slow");
+        assert_eq!(site.read_from(EVENTS, 0).await.unwrap().values(), VALUES);
+        assert_whole(site, &VALUES).await;
+        site.make_leader(EVENTS, 2, PREFERRED).await;
+    });
+}
+
+#[test]
+fn new_replica_makes_its_leader_notice_damage() {
+    // The value, and the offset of the last batch in a segment.
+    for wound in [FLIP, Wound::Flip(6)] {
+        simulate_one(4, FOUR, async |site| {
+            fill(site, &[]).await;
+            site.write(EVENTS, &["k"; 300]).await;
+            site.stop(4).await;
+            site.wound_at(4, EVENTS, 0, Wound::LostFolder);
+            site.wound_at(2, EVENTS, 2, wound);
+            site.start(4).await;
+            site.wait_until_in_sync(EVENTS).await;
+            assert_whole(site, &[&VALUES[..], &["k"; 300]].concat()).await;
+        });
+    }
+}
+
+#[test]
+fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
+    simulate_one(5, FOUR, async |site| {
+        fill(site, &[]).await;
+        site.stop(4).await;
+        site.wound_at(4, EVENTS, 4, Wound::LostSegment);
+        for node in [2, 3] {
+            site.wound_at(node, EVENTS, 4, FLIP);
+            site.check_now(node, TOPIC).await;
+        }
+        let lost = site.wait_for_loss(2).await;
+        assert_eq!((lost.start_offset, lost.end_offset, &lost.absent_broker_ids[..]), (4, 5, &[4][..]));
+        assert_eq!(site.accept_loss(2, &lost, false).await, Err(ErrorCode::ReplicaNotAvailable));
+
+        site.start(4).await;
+        assert_eq!(
+            site.wait_for_loss(4).await,
+            wait_for(async || site.wait_for_loss(2).await, |it| it.absent_broker_ids.is_empty()).await
+        );
+        site.write(EVENTS, &["k"]).await;
+        assert_eq!(site.read_from(EVENTS, 0).await, Err(ErrorCode::CorruptMessage));
+        assert_eq!(site.read_from(EVENTS, 5).await.unwrap().values(), ["f", "g", "h", "i", "j", "k"]);
+
+        // The other replicas learn of it from this one.
+        site.accept_loss(2, &lost, false).await.unwrap();
+        site.wait_for_repairs().await;
+        for node in REPLICAS {
+            wait_for(async || site.damage_of(node).await, |it| it.repaired_segments > 0).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        assert_whole(site, &["a", "b", "c", "d", "f", "g", "h", "i", "j", "k"]).await;
+    });
+}
+
+#[test]
+fn damaged_compacted_log_is_copied_anew_from_a_healthy_leader() {
+    simulate_one(6, FOUR, async |site| {
+        fill(site, &[("cleanup.policy", "compact")]).await;
+        for (node, offset) in [(2, 1), (3, 7)] {
+            site.wound_at(node, EVENTS, offset, FLIP);
+            site.check_now(node, TOPIC).await;
+        }
+        assert_whole(site, &VALUES).await;
+        assert_eq!(site.damage_of(2).await.repaired_segments, 0, "no segment is spliced");
+    });
+}
+
+#[test]
+fn sole_replica_goes_on_without_its_oldest_segment_and_names_its_lost_end() {
+    simulate_one(7, ONE, async |site| {
+        fill(site, &[]).await;
+        site.stop(1).await;
+        site.wound_at(1, EVENTS, 9, Wound::LostFile);
+        site.wound_at(1, EVENTS, 0, Wound::LostSegment);
+        site.start(1).await;
+        site.write(EVENTS, &["k"]).await;
+        assert_eq!(site.read(EVENTS).await.values(), ["d", "e", "f", "g", "h", "i", "k"]);
+        site.stop(1).await;
+        site.start(1).await;
+        let lost = site.wait_for_loss(1).await;
+        assert_eq!((lost.start_offset, lost.end_offset, lost.is_reused), (9, 10, true));
+        site.accept_loss(1, &lost, false).await.unwrap();
+        site.wait_for_repairs().await;
+    });
+}
+
+#[test]
+fn lost_marker_reveals_no_aborted_record() {
+    for is_clean in [true, false] {
+        simulate_one(8, FOUR, async |site| {
+            fill(site, &[]).await;
+            let mut producer = site.transactional_producer("billing", Versions::NEWEST).await;
+            for (value, commits) in [("aborted", false), ("committed", true)] {
+                until(async || site.send_in_transaction(&mut producer, EVENTS, &[value]).await).await;
+                site.write(EVENTS, &["k"]).await;
+                until(async || site.end_transaction(&mut producer, commits).await).await;
+                site.write(EVENTS, &["l", "m"]).await;
+            }
+            let end = site.read(EVENTS).await.end;
+            let expected = site.read_committed(EVENTS, end).await;
+            assert!(expected.iter().any(|it| it == "committed") && !expected.iter().any(|it| it == "aborted"));
+            let log = site.read(EVENTS).await;
+            let marker = log.entries.iter().find(|(_, entry)| entry.value().is_none()).map(|(offset, _)| *offset);
+            if is_clean {
+                site.stop(2).await
+            } else {
+                site.kill(2)
+            }
+            site.wound_at(2, EVENTS, marker.unwrap(), Wound::LostSegment);
+            site.start(2).await;
+            site.wait_for_repairs().await;
+            site.make_leader(EVENTS, 2, PREFERRED).await;
+            assert_eq!(site.read_committed(EVENTS, end).await, expected);
+        });
+    }
+}
+
+#[test]
+fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
+    simulate_one(9, FOUR, async |site| {
+        fill(site, &[]).await;
+        for node in [3, 2] {
+            site.world().set_clock_error(node, MONTH_MS);
+            wait_for(async || site.damage_of(node).await, |it| it.clock_lead_ms > MONTH_MS - 60_000).await;
+            sleep(Duration::from_secs(10)).await;
+            site.world().set_clock_error(node, 0);
+            assert_eq!(site.damage_of(node).await.clock_lead_ms, -1);
+        }
+        assert_whole(site, &VALUES).await;
+
+        site.nodes().for_each(|node| site.world().set_clock_error(node, MONTH_MS));
+        for node in REPLICAS {
+            wait_for(async || site.stored(node, EVENTS, 0).entries.len(), |count| *count == 0).await;
+        }
+    });
+}
+
+#[test]
+fn background_check_finds_damage_that_nobody_reads() {
+    let layout = Layout { properties: "log.check.interval.ms=5000\n", ..FOUR };
+    simulate_one(10, layout, async |site| {
+        fill(site, &[]).await;
+        site.wound_at(3, EVENTS, 9, FLIP);
+        let report = wait_for(async || site.damage_of(3).await, |it| it.repaired_segments == 1).await;
+        assert!(report.last_check_age_ms <= 6000, "{report:?}");
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
+fn former_log_start_offset_hides_no_new_record_after_a_crash() {
+    let layout = Layout { properties: "log.flush.start.offset.checkpoint.interval.ms=600000\n", ..FOUR };
+    simulate_one(11, layout, async |site| {
+        site.create_topic(TOPIC, 1, &[]).await;
+        site.place(EVENTS, &[2, 3]).await;
+        site.write(EVENTS, &VALUES[..2]).await;
+        site.stop(3).await;
+        site.write(EVENTS, &VALUES[2..]).await;
+        site.delete_records(EVENTS, 8).await.unwrap();
+        site.stop(2).await;
+        site.start(3).await;
+        site.make_leader(EVENTS, 3, UNCLEAN).await;
+        site.write(EVENTS, &["k"]).await;
+        site.start(2).await;
+        site.wait_until_in_sync(EVENTS).await;
+        site.stop(3).await;
+        site.write(EVENTS, &["l"; 9]).await;
+        site.kill(2);
+        site.start(2).await;
+        assert_eq!(site.read(EVENTS).await.values(), [&["a", "b", "k"][..], &["l"; 9]].concat());
+    });
+}
