@@ -1,8 +1,9 @@
 //! The metadata with which a rebuilt quorum begins.
 //!
 //! The surviving metadata may be stale by any amount. So no replica counts as in sync, and every number that must not
-//! be given out twice jumps. It jumps by a margin, and at least to a value that grows with the time faster than any
-//! cluster counts. A second rebuild from the same old copy thus begins above everything that the first has used.
+//! be given out twice jumps. It jumps by a margin and by the age of the metadata, and at least to a value that grows
+//! with the time. Both grow faster than any cluster counts. A second rebuild from the same old copy thus begins above
+//! everything that the first has used.
 
 use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
 use dohle_metadata::{Image, ReplayError};
@@ -19,6 +20,13 @@ const TIME_ORIGIN_MS: i64 = 1_767_225_600_000;
 /// A clock that is wrong must not use up the epochs, which have 31 bits and count seconds.
 const TIME_MAX_MS: i64 = 1000 << 30;
 const EPOCH_MARGIN: i32 = 1_000_000;
+/// Epochs count seconds, so two nodes that are rebuilt at once would take the same one. Replicas with different records
+/// would then pass for equal. So the epochs are dealt out in ranges, and a rebuild begins with one of its node. The
+/// number of ranges in a round is a prime, which also tells ids like 100, 200 and 300 apart.
+const EPOCH_RANGES: i64 = 7;
+/// Room for the elections of a second quorum until it is noticed. A longer round would let a rebuild begin below one
+/// that has preceded it by minutes.
+const EPOCHS_PER_RANGE: i64 = 10;
 const OFFSET_MARGIN: i64 = 1_000_000_000;
 /// Each entry of the metadata may allocate a block of so many producer ids.
 const PRODUCER_IDS_PER_ENTRY: i64 = 1000;
@@ -34,19 +42,41 @@ pub enum RebuildError {
     Replay(#[from] ReplayError),
 }
 
-/// Rebuilds `stale`, whose quorum had reached `quorum_epoch`, as the founding `id`.
+/// What a rebuild depends on besides the surviving metadata.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RebuildOptions {
+    /// The id of the new founding.
+    pub id: Uuid,
+    /// The `node.id` of the first voter.
+    pub node_id: i32,
+    /// The highest epoch that the former quorum is known to have reached.
+    pub quorum_epoch: i32,
+    /// When the surviving metadata has last changed, in milliseconds since 1970. A time before 2026 counts as its
+    /// beginning.
+    pub changed_at_ms: i64,
+    /// The present time, in the same form.
+    pub now_ms: i64,
+}
+
+/// Rebuilds `stale` as a new founding.
 ///
 /// # Errors
 /// See [`RebuildError`].
-pub fn rebuilt_image(stale: &Image, quorum_epoch: i32, id: Uuid, now_ms: i64) -> Result<Image, RebuildError> {
-    let time_ms = now_ms.saturating_sub(TIME_ORIGIN_MS).clamp(0, TIME_MAX_MS);
+pub fn rebuilt_image(stale: &Image, options: RebuildOptions) -> Result<Image, RebuildError> {
+    let RebuildOptions { id, node_id, quorum_epoch, changed_at_ms, now_ms } = options;
+    let since_origin = |time_ms: i64| time_ms.saturating_sub(TIME_ORIGIN_MS).clamp(0, TIME_MAX_MS);
+    let time_ms = since_origin(now_ms);
+    // After an earlier rebuild, the numbers are ahead of the time. Only the age then tells two later ones apart.
+    let age_ms = (time_ms - since_origin(changed_at_ms)).max(0);
     let jump = |known: i64, margin: i64, least: i64| Some(known.checked_add(margin)?.max(least));
     let epochs = stale.partitions().flat_map(|(.., it)| [it.leader_epoch.0, it.partition_epoch.0]);
-    let epoch = jump(epochs.fold(quorum_epoch, i32::max).into(), EPOCH_MARGIN.into(), time_ms / 1000);
+    let known_epoch = epochs.fold(quorum_epoch, i32::max);
+    let epoch = jump(known_epoch.into(), i64::from(EPOCH_MARGIN) + age_ms / 1000, time_ms / 1000);
+    let epoch = epoch.map(|least| next_range_start(least, node_id));
     let epoch = epoch.and_then(|epoch| i32::try_from(epoch).ok()).filter(|epoch| *epoch < i32::MAX - EPOCH_MARGIN);
-    let offset = jump(stale.metadata_offset().max(stale.next_broker_epoch()), OFFSET_MARGIN, time_ms);
-    let next_producer_id =
-        jump(stale.next_producer_id(), OFFSET_MARGIN * PRODUCER_IDS_PER_ENTRY, time_ms * PRODUCER_IDS_PER_ENTRY);
+    let offset = jump(stale.metadata_offset().max(stale.next_broker_epoch()), OFFSET_MARGIN + age_ms, time_ms);
+    let producer_id_margin = (OFFSET_MARGIN + age_ms) * PRODUCER_IDS_PER_ENTRY;
+    let next_producer_id = jump(stale.next_producer_id(), producer_id_margin, time_ms * PRODUCER_IDS_PER_ENTRY);
     let (Some(leader_epoch), Some(offset), Some(next_producer_id)) = (epoch.map(LeaderEpoch), offset, next_producer_id)
     else {
         return Err(RebuildError::Exhausted);
@@ -74,6 +104,12 @@ pub fn rebuilt_image(stale: &Image, quorum_epoch: i32, id: Uuid, now_ms: i64) ->
         Founding { id, kind: FoundingKind::Rebuilt(Rebuild { origin, offset, leader_epoch }) }.to_record(),
     ]);
     Ok(Image::from_records(offset, &records)?)
+}
+
+/// The first epoch from `least` on with which a range of this node begins.
+fn next_range_start(least: i64, node_id: i32) -> i64 {
+    let start_in_round = i64::from(node_id) * EPOCHS_PER_RANGE;
+    least + (start_in_round - least).rem_euclid(EPOCH_RANGES * EPOCHS_PER_RANGE)
 }
 
 /// Leaves it to the logs of its replicas who leads a partition.

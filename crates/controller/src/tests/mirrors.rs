@@ -24,7 +24,7 @@ use dohle_protocol::mirrors::MirrorOperation::{
 use dohle_protocol::mirrors::MirrorState::{Mirroring, Paused, Stopped, Stopping};
 
 use super::cluster::{CLUSTER_ID, Cluster, feature, registration};
-use crate::{Requester, rebuilt_image};
+use crate::{RebuildOptions, Requester, rebuilt_image};
 
 const POLICY_VIOLATION: i16 = ErrorCode::PolicyViolation.code();
 
@@ -346,7 +346,8 @@ fn rebuild_pauses_what_may_have_been_stopped() {
     let mut it = Fixture::new();
     it.reverse("own", it.id("own"), 2).unwrap();
     it.alter(for_topic(ForceStop, "t")).unwrap();
-    it.0.committed = rebuilt_image(&it.0.committed, 1, Uuid([5; 16]), 0).unwrap().into();
+    let options = RebuildOptions { id: Uuid([5; 16]), ..RebuildOptions::default() };
+    it.0.committed = rebuilt_image(&it.0.committed, options).unwrap().into();
     assert_eq!(it.0.committed.mirrors().get("m").unwrap().state, Paused);
     assert_eq!((it.entry("own").state, it.entry("own").may_truncate, it.entry("t").state), (Paused, false, Stopping));
     assert!(it.0.committed.awaits_first_election(it.0.partition("own", 0)));

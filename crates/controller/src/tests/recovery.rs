@@ -10,17 +10,23 @@ use dohle_protocol::messages::report_logs_request::ReplicaLog;
 use dohle_protocol::messages::{BrokerRegistrationRequest, ElectLeadersRequest, ReportLogsRequest};
 
 use super::cluster::{Cluster, feature, registration};
-use crate::{awaits_logs, rebuilt_image};
+use crate::{RebuildOptions, awaits_logs, rebuilt_image};
 
 /// In 2027.
 const NOW_MS: i64 = 1_800_000_000_000;
+
+/// Rebuilds metadata that has last changed at [`NOW_MS`].
+fn rebuild(stale: &Image, node_id: i32, now_ms: i64) -> Image {
+    let options = RebuildOptions { id: Uuid([5; 16]), node_id, quorum_epoch: 7, changed_at_ms: NOW_MS, now_ms };
+    rebuilt_image(stale, options).unwrap()
+}
 
 /// A partition on the brokers 1, 2 and 3, none of which runs after the rebuild.
 fn rebuilt() -> (Cluster, Arc<Image>) {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.create_assigned("t", &[&[1, 2, 3]]);
     let stale = Arc::clone(&cluster.committed);
-    cluster.committed = Arc::new(rebuilt_image(&stale, 7, Uuid([5; 16]), NOW_MS).unwrap());
+    cluster.committed = Arc::new(rebuild(&stale, 1, NOW_MS));
     cluster.restart();
     cluster.now += Duration::from_secs(60);
     (cluster, stale)
@@ -70,9 +76,29 @@ fn rebuilds_from_one_copy_reuse_no_numbers() {
         numbers(later).into_iter().zip(numbers(earlier)).all(|(later, earlier)| later >= earlier + margin)
     };
     assert!(is_above(&cluster.committed, &stale, 1_000_000));
-    assert!(is_above(&rebuilt_image(&stale, 7, Uuid([6; 16]), NOW_MS + 3_600_000).unwrap(), &cluster.committed, 3600));
-    assert!(is_above(&rebuilt_image(&stale, 7, Uuid([6; 16]), 0).unwrap(), &stale, 1_000_000), "a wrong clock");
+    // The numbers of the second copy are ahead of the time.
+    for copy in [&stale, &cluster.committed] {
+        assert!(is_above(&rebuild(copy, 2, NOW_MS + 3_600_000), &rebuild(copy, 1, NOW_MS), 3500));
+    }
+    assert!(is_above(&rebuild(&stale, 1, 0), &stale, 1_000_000), "a wrong clock");
     assert!(register(&mut cluster, 1) > stale.next_broker_epoch() + 1_000_000);
+}
+
+#[test]
+fn rebuilds_on_two_nodes_leave_room_between_their_epochs() {
+    let (cluster, stale) = rebuilt();
+    for copy in [&stale, &cluster.committed] {
+        let epoch = |node_id, second: i64| {
+            let image = rebuild(copy, node_id, NOW_MS + second * 1000);
+            image.founding().unwrap().rebuild().unwrap().leader_epoch.0
+        };
+        for (one, other) in [(0, 1), (1, 2), (1, 5), (100, 300), (3000, 3002)] {
+            for second in 0..100 {
+                let distance = epoch(one, 0).abs_diff(epoch(other, second));
+                assert!(distance >= 10, "nodes {one} and {other}, {second} s apart: {distance}");
+            }
+        }
+    }
 }
 
 #[test]

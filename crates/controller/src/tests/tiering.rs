@@ -12,7 +12,7 @@ use dohle_protocol::messages::{AlterConfigsRequest, ControllerRegistrationReques
 
 use super::cluster::{CLUSTER_ID, Cluster, feature, incarnation, new_topic, registration, with_configs};
 use super::config_changes::{DELETE, SET, alter_one};
-use crate::{Requester, rebuilt_image};
+use crate::{RebuildOptions, Requester, rebuilt_image};
 
 const ENABLE: &str = "remote.storage.enable";
 
@@ -126,6 +126,7 @@ fn state_survives_clients_and_a_rebuild() {
     assert_eq!(code, ErrorCode::BrokerIdNotRegistered.code());
     let claim = BucketClaim { folder: "a/b".to_owned(), generation: 2, is_read_only: false };
     let records = [cluster.committed.to_records(), vec![claim.to_record()]].concat();
-    let rebuilt = rebuilt_image(&Image::from_records(9, &records).unwrap(), 1, Uuid([7; 16]), 0).unwrap();
+    let options = RebuildOptions { id: Uuid([7; 16]), ..RebuildOptions::default() };
+    let rebuilt = rebuilt_image(&Image::from_records(9, &records).unwrap(), options).unwrap();
     assert_eq!((rebuilt.bucket_claim(CLUSTER_ID), rebuilt.deleted_remote_topics()), (Some(claim), vec![id]));
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
-use dohle_controller::rebuilt_image;
+use dohle_controller::{RebuildOptions, rebuilt_image};
 use dohle_metadata::{Image, features};
 use dohle_model::{DirectoryId, Uuid};
 use dohle_seams::Disk;
@@ -94,7 +94,14 @@ impl Recovery {
         if let Some(interrupted) = Self::interrupted_rebuild(node)? {
             return Ok(interrupted);
         }
-        let image = rebuilt_image(&stale.image, i32::try_from(stale.epoch).unwrap_or(i32::MAX), id, now_ms)?;
+        let options = RebuildOptions {
+            id,
+            node_id: config.node_id.0,
+            quorum_epoch: i32::try_from(stale.epoch).unwrap_or(i32::MAX),
+            changed_at_ms: stale.decided_at_ms,
+            now_ms,
+        };
+        let image = rebuilt_image(&stale.image, options)?;
         Ok(Self::found((node, config, directory), image, now_ms))
     }
 

@@ -1,7 +1,7 @@
 //! The metadata with which a restored cluster begins: that of a rebuilt quorum, with the replicas on the new brokers.
 
-use dohle_controller::rebuilt_image;
 use dohle_controller::replica_placement::{Candidate, place};
+use dohle_controller::{RebuildOptions, rebuilt_image};
 use dohle_metadata::founding::{Founding, FoundingKind};
 use dohle_metadata::{BucketClaim, Image, TopicImage};
 use dohle_model::{BrokerId, DirectoryId};
@@ -36,7 +36,10 @@ pub(super) fn restored_image(
     ]);
     let stale = Image::from_records(plan.image.metadata_offset(), &records)?;
     let stored_epoch = plan.partitions.values().map(|survey| survey.leader_epoch.0).fold(0, i32::max);
-    let rebuilt = rebuilt_image(&stale, stored_epoch, id, environment.clock.now_ms())?;
+    let now_ms = environment.clock.now_ms();
+    // The new cluster shares no replica with another one, so neither its node nor the age of the backup matters.
+    let options = RebuildOptions { id, node_id: 0, quorum_epoch: stored_epoch, changed_at_ms: now_ms, now_ms };
+    let rebuilt = rebuilt_image(&stale, options)?;
     let epoch = rebuilt.founding().and_then(Founding::rebuild).map_or(0, |rebuild| rebuild.leader_epoch.0);
 
     records = rebuilt.to_records();
