@@ -279,6 +279,7 @@ impl Peer {
             confirmed_term: number(confirmed.map(|end| end.leader_id.term)),
             confirmed_index: number(confirmed.map(|end| end.index)),
             founding: members.foundings.field(),
+            previous_decided_at_ms: -1,
             body,
         };
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
