@@ -8,6 +8,10 @@ use tokio::sync::watch;
 
 use crate::consensus::replica::ReplicaKey;
 
+/// What an operator can do about a node that has more metadata than its quorum.
+pub(crate) const KEEP_OR_GIVE_UP: &str = "The data of this node is unchanged. To keep its metadata, stop all nodes, and \
+    rebuild the quorum from it with `dohle recover rebuild`. To give it up instead, run `dohle recover join` for this node";
+
 /// Why the controller did not answer, or the quorum did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {

@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::consensus::history_check::HistoryCheck;
 use crate::consensus::lost_entries::LostEntries;
 use crate::consensus::membership::{Membership, announce_leader, forget_moves};
 use crate::consensus::moved_voters::MovedVoters;
@@ -370,7 +371,6 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let (mailbox, operations) = mpsc::channel(MAILBOX_SIZE);
     let link = Arc::clone(&options.controllers);
     link.set_founding(OwnFounding(Arc::clone(publications)));
-    let (failure_sender, failure) = watch::channel(None);
     let (active_sender, active_in) = watch::channel(None);
     let mut quorum = Quorum {
         raft: raft.clone(),
@@ -382,7 +382,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         synced_end,
         environment: environment.clone(),
         active_in,
-        failure,
+        failure: startup.failure.subscribe(),
         first_accounts: new_cluster.accounts().to_vec(),
         stall_max: config.stall_timeout(),
         tasks: Tasks::default(),
@@ -407,8 +407,8 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     }
     let founding = quorum.service().found_quorum(Arc::clone(&options.replicas));
     let actor = startup.controller_actor(&quorum, options.replicas, new_cluster, operations, active_sender);
-    let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, failure_sender.clone());
-    let watched = watch_for_failure(raft.clone(), actor.run(), failure_sender);
+    let stalls = stalls::watch(progress, folder.clone(), quorum.stall_max, startup.failure.clone());
+    let watched = watch_for_failure(raft.clone(), actor.run(), startup.failure.clone());
     quorum.tasks.0.extend([
         tokio::spawn(stalls),
         tokio::spawn(founding),
@@ -442,6 +442,8 @@ struct Startup {
     publications: Arc<Publications>,
     /// The replicas whose node has answered under another key.
     replaced: Arc<Mutex<BTreeSet<ReplicaKey>>>,
+    /// Why the replica has stopped.
+    failure: watch::Sender<Option<QuorumFailure>>,
 }
 
 impl Startup {
@@ -457,6 +459,7 @@ impl Startup {
             folder: options.metadata_directory.join(METADATA_FOLDER),
             publications: Arc::default(),
             replaced: Arc::default(),
+            failure: watch::Sender::new(None),
         }
     }
 
@@ -558,6 +561,11 @@ impl Startup {
         lost_entries: Arc<LostEntries>,
         way_back: Option<Arc<WayBack>>,
     ) -> ReplicaService {
+        let history = HistoryCheck {
+            raft: changes.raft.clone(),
+            publications: Arc::clone(&self.publications),
+            failure: self.failure.clone(),
+        };
         ReplicaService {
             raft: changes.raft.clone(),
             cluster_id: Arc::clone(&self.cluster_id),
@@ -570,6 +578,7 @@ impl Startup {
             received: Arc::default(),
             durable_end,
             lost_entries,
+            history,
             has_named_wrong_directory: Arc::default(),
             way_back,
         }

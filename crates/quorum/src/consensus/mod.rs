@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 pub(crate) mod codec;
 pub(crate) mod founding;
+pub(crate) mod history_check;
 pub(crate) mod lost_entries;
 pub(crate) mod membership;
 pub(crate) mod moved_voters;

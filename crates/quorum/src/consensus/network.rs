@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
+use crate::consensus::history_check::UNKNOWN_TIME;
 use crate::consensus::peer_codec::{self, Kind, SnapshotPart};
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::replica::{Endpoint, Endpoints, Member, ReplicaKey};
@@ -145,6 +146,15 @@ pub(crate) struct Peer {
     lane: Lane,
 }
 
+/// What the receiver of entries compares its own log with.
+#[derive(Clone, Copy, Debug, Default)]
+struct Expectation {
+    /// The last entry that it has confirmed to this leader.
+    confirmed: Option<LogId>,
+    /// The entry that precedes those of the message.
+    previous: Option<LogId>,
+}
+
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
@@ -250,15 +260,15 @@ impl Peer {
         answer_max: Duration,
         decode: impl FnOnce(&Bytes) -> io::Result<T>,
     ) -> Result<T, RPCError<Types>> {
-        self.send(lane, kind, None, body, answer_max, decode).await
+        self.send(lane, kind, Expectation::default(), body, answer_max, decode).await
     }
 
-    /// Sends a message, which tells the replica what it has `confirmed`.
+    /// Sends a message, which tells the replica what it is expected to have.
     async fn send<T>(
         &self,
         lane: Lane,
         kind: Kind,
-        confirmed: Option<LogId>,
+        Expectation { confirmed, previous }: Expectation,
         body: Bytes,
         answer_max: Duration,
         decode: impl FnOnce(&Bytes) -> io::Result<T>,
@@ -279,7 +289,7 @@ impl Peer {
             confirmed_term: number(confirmed.map(|end| end.leader_id.term)),
             confirmed_index: number(confirmed.map(|end| end.index)),
             founding: members.foundings.field(),
-            previous_decided_at_ms: -1,
+            previous_decided_at_ms: previous.map_or(UNKNOWN_TIME, |previous| members.decided_at_ms(previous)),
             body,
         };
         let transfer_max = Duration::from_secs((message.body.len() / BYTES_PER_SECOND_MIN) as u64);
@@ -335,9 +345,9 @@ impl RaftNetworkV2<Types> for Peer {
             return Err(self.unreachable("no heartbeat is sent, because no majority answers").into());
         }
         let body = peer_codec::encode_append(&request);
-        let confirmed = self.confirmed_end(&leader).await;
+        let expected = Expectation { confirmed: self.confirmed_end(&leader).await, previous: before };
         let decode = peer_codec::decode_append_response;
-        let response = self.send(self.lane, Kind::Append, confirmed, body, self.peers.answer_max, decode).await?;
+        let response = self.send(self.lane, Kind::Append, expected, body, self.peers.answer_max, decode).await?;
         let end = match &response {
             AppendEntriesResponse::Success => request.entries.last().map(|entry| entry.log_id).or(before),
             AppendEntriesResponse::PartialSuccess(end) => *end,

@@ -18,11 +18,12 @@ use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::consensus::history_check;
 use crate::consensus::moved_voters::MovedVoters;
 use crate::consensus::peer_foundings::PeerFoundings;
 use crate::consensus::replica::{Endpoints, Member, ReplicaKey, StaticVoters};
 use crate::consensus::timeouts::Timeouts;
-use crate::consensus::types::{Membership, Types, Vote, has_recorded_directories};
+use crate::consensus::types::{LogId, Membership, Types, Vote, has_recorded_directories};
 use crate::controller::statistics::{DecisionCounts, DecisionStatistics};
 use crate::error::QuorumError;
 use crate::following::subscription::Publications;
@@ -78,6 +79,11 @@ impl Metrics {
     /// although its cluster exists.
     pub(crate) fn is_held_back(&self) -> bool {
         self.last_index() <= Some(0) && self.foundings.knows_cluster()
+    }
+
+    /// See [`history_check::decided_at_ms`].
+    pub(crate) fn decided_at_ms(&self, last: LogId) -> i64 {
+        history_check::decided_at_ms(&self.publications, last)
     }
 
     /// Whether the voters can change.

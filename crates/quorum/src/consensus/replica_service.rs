@@ -17,6 +17,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::consensus::founding::QUESTION;
+use crate::consensus::history_check::HistoryCheck;
 use crate::consensus::lost_entries::LostEntries;
 use crate::consensus::peer_codec::{self, Kind, SnapshotPart};
 use crate::consensus::peer_foundings::HELD_BACK;
@@ -50,6 +51,7 @@ pub struct ReplicaService {
     pub(crate) received: Arc<Mutex<PartialSnapshot>>,
     pub(crate) durable_end: DurableEnd,
     pub(crate) lost_entries: Arc<LostEntries>,
+    pub(crate) history: HistoryCheck,
     /// Whether the log has said that the quorum knows this voter by another directory.
     pub(crate) has_named_wrong_directory: Arc<AtomicBool>,
     /// `None` unless this voter can return to Apache Kafka.
@@ -170,6 +172,7 @@ impl ReplicaService {
         match kind {
             Kind::Append => {
                 let mut request = peer_codec::decode_append(body)?;
+                self.history.check_entries(&request, message.previous_decided_at_ms).await?;
                 if accepted == AcceptedEntries::NeededForCommit
                     && !request.entries.is_empty()
                     && self.ends_in_term_of(&request.vote).await?
@@ -220,6 +223,7 @@ impl ReplicaService {
             Kind::Snapshot => {
                 // The task goes on if the sender gives up, who may begin again while the library still reads the file.
                 let (service, part) = (self.clone(), peer_codec::decode_snapshot(body)?);
+                self.history.check_snapshot(&part.vote, part.meta.last_log_id).await?;
                 let seed = self.environment.randomness.below(u64::MAX);
                 let receiving = SeededRuntime::scope(seed, async move { service.receive(part).await });
                 let vote = tokio::spawn(receiving).await.map_err(io::Error::other)??;

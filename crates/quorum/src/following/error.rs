@@ -4,14 +4,18 @@ use std::io;
 
 use dohle_metadata::ReplayError;
 
+use crate::error::KEEP_OR_GIVE_UP;
 use crate::kraft::observer::error::{KafkaResponseError, ObserverError};
 
 /// Why the follower ends. The broker must stop then.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FollowError {
     /// Dohle's controller lacks metadata that the broker has. The text is the controller's message.
-    #[error("{0}. Start this broker again to continue with the controller's metadata")]
+    #[error("{0}. If the quorum has been rebuilt, start this broker again. {KEEP_OR_GIVE_UP}")]
     MetadataLost(String),
+    /// The same, for the copy on the disk of a broker that is starting.
+    #[error("{0}. {KEEP_OR_GIVE_UP}")]
+    CopyIsAhead(String),
     #[error(transparent)]
     FormerFounding(io::Error),
     #[error(transparent)]

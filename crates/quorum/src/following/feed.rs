@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::consensus::codec;
 use crate::consensus::quorum_state::Metrics;
 use crate::consensus::types::{Raft, SeededRuntime};
-use crate::following::follower::METADATA_LOST;
+use crate::following::follower::{METADATA_LOST, ONLY_COMPARE};
 use crate::following::subscription::{MetadataProvenance, MissingMetadata, Publications};
 use crate::long_work::is_large;
 
@@ -92,6 +92,10 @@ impl MetadataFeed {
                 error_message: Some(message),
                 ..Default::default()
             };
+        }
+        if request.max_wait_ms == ONLY_COMPARE && !self.publications.lacks(known) {
+            let (_, end) = self.publications.image_with_point();
+            return self.response(end, None, Vec::new());
         }
         let committed_end = self.publications.image().metadata_offset() + 1;
         self.publications.observers.on_request(request.broker_id, request.offset + 1, committed_end);

@@ -10,7 +10,7 @@ use dohle_metadata::founding::Founding;
 use dohle_metadata::{Delta, Image, Replay};
 use dohle_protocol::messages::{FollowMetadataRequest, FollowMetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Reader};
-use dohle_seams::{Backoff, Environment, OffloadExt, jitter};
+use dohle_seams::{Backoff, Environment, Offload, OffloadExt, jitter};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -55,6 +55,9 @@ const COPY_BYTES_PER_SECOND: u64 = 200_000;
 
 /// The controller lacks metadata that the broker has.
 pub(crate) const METADATA_LOST: ErrorCode = ErrorCode::OffsetOutOfRange;
+/// In place of the time to wait, this asks a controller only whether it has the broker's history. One of an earlier
+/// release also sends what follows, without waiting.
+pub(crate) const ONLY_COMPARE: i32 = -1;
 
 /// Follows the metadata of a quorum that has no replica in this process. Stops when dropped.
 #[derive(Debug)]
@@ -90,12 +93,14 @@ impl MetadataFollower {
             directory: config.metadata_log_dir.clone(),
             cluster_id: cluster_id.to_owned(),
         };
-        let copying = keep_copy(files.clone(), environment.clone(), Arc::clone(&publications), quorum.clone());
+        let copy_work = environment.offload.pool("metadata-copy", 1);
+        let copying = keep_copy(files.clone(), Arc::clone(&copy_work), Arc::clone(&publications), quorum.clone());
         let last_followed = Arc::default();
         link.set_founding(OwnFounding(Arc::clone(&publications)));
         let following = FollowerTask {
             files,
             stored_founding: None,
+            copy_work,
             last_followed: Arc::clone(&last_followed),
             link: Arc::clone(&link),
             environment: environment.clone(),
@@ -147,12 +152,11 @@ impl MetadataFollower {
 /// are not rebuilt that way. Runs as long as `publications` exist.
 async fn keep_copy(
     files: BrokerFiles,
-    environment: Environment,
+    offload: Arc<dyn Offload>,
     publications: Arc<Publications>,
     kafka_quorum: watch::Receiver<Option<KafkaQuorumView>>,
 ) {
     let (mut committed, mut has_failed) = (publications.committed_offset(), false);
-    let offload = environment.offload.pool("metadata-copy", 1);
     while committed.changed().await.is_ok() {
         // Changes come in bursts, and during one the disk and the processor have better things to do.
         sleep(COPY_PAUSE).await;
@@ -173,6 +177,8 @@ async fn keep_copy(
 struct FollowerTask {
     files: BrokerFiles,
     stored_founding: Option<Founding>,
+    /// Where copies of the metadata are written, one after the other.
+    copy_work: Arc<dyn Offload>,
     last_followed: Arc<Mutex<Option<Instant>>>,
     link: Arc<dyn ControllerLink>,
     environment: Environment,
@@ -202,8 +208,8 @@ impl FollowerTask {
     /// Follows the metadata until this release cannot replay a part of it, or until the controller turns out to lack
     /// metadata that this broker has. Returns the error.
     ///
-    /// As in Kafka, the broker must stop then. Epochs that go back would confuse everything that it runs. After a
-    /// restart it follows the controller's metadata from the start.
+    /// As in Kafka, the broker must stop then. Epochs that go back would confuse everything that it runs. Its copy
+    /// of the metadata keeps it from starting again until an operator has decided which history counts.
     async fn run(mut self) -> FollowError {
         let files = self.files.clone();
         match self.environment.offload.run(move || files.read_founding()).await {
@@ -212,7 +218,9 @@ impl FollowerTask {
             Err(error) => return FollowError::FormerFounding(error),
         }
         loop {
-            let call = EitherCall { dohle: self.question(), kafka: self.observer.question(), turn: self.failures };
+            let (_, end) = self.publications.image_with_point();
+            let dohle = self.question(end, i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX));
+            let call = EitherCall { dohle, kafka: self.observer.question(), turn: self.failures };
             let outcome = match self.link.send_either(call, Instant::now() + WAIT_MAX + ANSWER_MAX).await {
                 Ok(EitherResponse::Dohle(response)) => self.on_dohles_response(&response).await,
                 Ok(EitherResponse::Kafka { address, response }) => self.on_kafkas_response(&address, &response),
@@ -303,18 +311,52 @@ impl FollowerTask {
         }
     }
 
-    fn question(&self) -> ControllerCall {
-        let (_, last) = self.publications.image_with_point();
+    /// Asks for what follows the point `last`.
+    fn question(&self, last: MetadataProvenance, max_wait_ms: i32) -> ControllerCall {
         let request = FollowMetadataRequest {
             cluster_id: self.cluster_id.clone(),
             broker_id: self.broker_id,
             offset: last.offset,
-            max_wait_ms: i32::try_from(WAIT_MAX.as_millis()).unwrap_or(i32::MAX),
+            max_wait_ms,
             entry_epoch: last.epoch,
             decided_at_ms: last.decided_at_ms,
             controller_id: -1,
         };
         ControllerCall::new(request, None)
+    }
+
+    /// Asks whether the controller has the history of the copy on this broker's disk, which may be the last one of
+    /// some metadata. Returns `false` if the controller has not told.
+    async fn compare_copy(&self) -> Result<bool, FollowError> {
+        let files = self.files.clone();
+        let end = match self.environment.offload.run(move || files.read_copy_end()).await {
+            Ok(Some(end)) => end,
+            Ok(None) => return Ok(true),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the copy of the metadata; the controller's will replace it");
+                return Ok(true);
+            }
+        };
+        let response = self.link.send(self.question(end, ONLY_COMPARE), Instant::now() + ANSWER_MAX).await;
+        let Ok(response) = response else { return Ok(false) };
+        let Ok(answer) = FollowMetadataResponse::decode(&mut Reader::new(&response.body), response.version) else {
+            return Ok(false);
+        };
+        match ErrorCode::from_code(answer.error_code) {
+            Some(METADATA_LOST) => Err(FollowError::CopyIsAhead(answer.error_message.unwrap_or_default())),
+            // A controller that cannot be sure of being up to date names no offset.
+            Some(ErrorCode::None) => Ok(answer.committed_offset >= end.offset),
+            _ => Ok(false),
+        }
+    }
+
+    /// Brings the copy up to date before the broker stops, because it lags by a second or more.
+    async fn write_last_copy(&self) {
+        let (image, point) = self.publications.image_with_point();
+        let files = self.files.clone();
+        if let Err(error) = self.copy_work.run(move || files.write_copy(&image, point)).await {
+            tracing::warn!(%error, "cannot store a copy of the metadata that the controller lacks");
+        }
     }
 
     async fn on_dohles_response(&mut self, response: &ControllerResponse) -> Result<Outcome, FollowError> {
@@ -326,10 +368,7 @@ impl FollowerTask {
         match ErrorCode::from_code(answer.error_code) {
             Some(ErrorCode::None) => {}
             Some(METADATA_LOST) => {
-                let files = self.files.clone();
-                if let Err(error) = self.environment.offload.run(move || files.set_copy_aside()).await {
-                    tracing::warn!(%error, "cannot keep the copy of the metadata that the controller lacks");
-                }
+                self.write_last_copy().await;
                 return Err(FollowError::MetadataLost(reason.to_owned()));
             }
             Some(ErrorCode::InconsistentClusterId) => {
@@ -361,6 +400,11 @@ impl FollowerTask {
             return Ok(Outcome::Refused(format!(
                 "cannot store that this broker has joined the rebuilt quorum: {error}"
             )));
+        }
+        // Only now, because joining a rebuilt quorum has set the copy of the former one aside.
+        let is_first_metadata = !self.has_metadata() && (snapshot.is_some() || !answer.entries.is_empty());
+        if is_first_metadata && !self.compare_copy().await? {
+            return Ok(Outcome::NoController("it has not confirmed the metadata in this broker's copy".to_owned()));
         }
         self.kafka_quorum.send_replace(None);
         let (image, publications) = (Arc::clone(&before), Arc::clone(&self.publications));

@@ -116,6 +116,24 @@ impl History {
         let after = offset.checked_sub(self.points.front()?.offset)?;
         self.points.get(usize::try_from(after).ok()?).copied()
     }
+
+    /// Whether no history can have both `other` and these points.
+    fn contradicts(&self, other: MetadataProvenance) -> bool {
+        if other.epoch < 0 {
+            return false;
+        }
+        // Epochs never fall, which tells something about the offsets on either side of the kept points.
+        if other.offset > self.end().offset {
+            return other.epoch < self.end().epoch;
+        }
+        let Some(own) = self.point_at(other.offset) else {
+            return self.points.front().is_some_and(|first| other.epoch > first.epoch);
+        };
+        // A broker that comes from Apache Kafka's controllers knows only the epoch, and so does a voter that was
+        // adopted from them.
+        let are_times_known = own.decided_at_ms >= 0 && other.decided_at_ms >= 0;
+        own.epoch != other.epoch || (are_times_known && own.decided_at_ms != other.decided_at_ms)
+    }
 }
 
 /// The changes that a follower has not applied yet.
@@ -201,17 +219,18 @@ impl Publications {
     /// Whether a follower has metadata that this history lacks, as far as the recent entries show it.
     pub(crate) fn lacks(&self, follower: MetadataProvenance) -> bool {
         let history = self.history.lock();
-        if follower.offset > history.end().offset {
-            return true;
-        }
-        // A broker that comes from Apache Kafka's controllers knows only the epoch, and so does a voter that was
-        // adopted from them.
-        let differs = |known: MetadataProvenance| {
-            known.epoch != follower.epoch
-                || (follower.decided_at_ms.min(known.decided_at_ms) >= 0
-                    && known.decided_at_ms != follower.decided_at_ms)
-        };
-        follower.epoch >= 0 && history.point_at(follower.offset).is_some_and(differs)
+        follower.offset > history.end().offset || history.contradicts(follower)
+    }
+
+    /// The first of `points` that is known to belong to another history than this one.
+    pub(crate) fn first_contradiction(&self, points: &[MetadataProvenance]) -> Option<MetadataProvenance> {
+        let history = self.history.lock();
+        points.iter().copied().find(|point| history.contradicts(*point))
+    }
+
+    /// The point after the entry at `offset`. `None` if that is not applied, or no longer kept.
+    pub(crate) fn point_at(&self, offset: i64) -> Option<MetadataProvenance> {
+        self.history.lock().point_at(offset)
     }
 
     /// The last committed point, and the changes that a follower at `offset` needs to reach it.

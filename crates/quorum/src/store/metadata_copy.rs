@@ -1,4 +1,5 @@
-//! What a node that is only a broker keeps of the metadata, in two files of `metadata.log.dir`. It starts from neither.
+//! What a node that is only a broker keeps of the metadata, in two files of `metadata.log.dir`. It starts from neither,
+//! but checks by both that it follows the same history as before.
 //!
 //! `quorum-founding` has the cluster id and the founding that the broker follows, on one line each. `metadata-copy` is
 //! for `dohle recover`: the CRC-32C of the rest, then the cluster id, the point in the history, and the records.
@@ -52,9 +53,22 @@ impl BrokerFiles {
 
     pub(crate) fn read_copy(&self) -> io::Result<Option<(Image, MetadataProvenance)>> {
         let path = self.directory.join(COPY_FILE);
-        let Some(bytes) = self.read(&path)?.map(Bytes::from) else { return Ok(None) };
+        let Some((point, records)) = self.read_verified(&path)? else { return Ok(None) };
+        let image = Image::from_records(point.offset, &codec::decode_records(&records)?);
+        let image = image.map_err(|error| damaged(&path, &error.to_string()))?;
+        Ok(Some((image, point)))
+    }
+
+    /// The point in the history at which the copy ends.
+    pub(crate) fn read_copy_end(&self) -> io::Result<Option<MetadataProvenance>> {
+        Ok(self.read_verified(&self.directory.join(COPY_FILE))?.map(|(point, _)| point))
+    }
+
+    /// The end of a copy, and its encoded records.
+    fn read_verified(&self, path: &Path) -> io::Result<Option<(MetadataProvenance, Bytes)>> {
+        let Some(bytes) = self.read(path)?.map(Bytes::from) else { return Ok(None) };
         if bytes.split_first_chunk().is_none_or(|(crc, rest)| u32::from_be_bytes(*crc) != crc32c::crc32c(rest)) {
-            return Err(damaged(&path, "its checksum is wrong"));
+            return Err(damaged(path, "its checksum is wrong"));
         }
         let (cluster_id, point, records) = codec::decode(&bytes.slice(4..), COPY_FILE, |reader| {
             let cluster_id = reader.bytes(true)?;
@@ -62,9 +76,7 @@ impl BrokerFiles {
                 MetadataProvenance { offset: reader.int64()?, epoch: reader.int64()?, decided_at_ms: reader.int64()? };
             Ok((cluster_id, point, reader.bytes(true)?))
         })?;
-        let image = Image::from_records(point.offset, &codec::decode_records(&records)?);
-        let image = image.map_err(|error| damaged(&path, &error.to_string()))?;
-        Ok((cluster_id == self.cluster_id).then_some((image, point)))
+        Ok((cluster_id == self.cluster_id).then_some((point, records)))
     }
 
     /// Returns the size of the file in bytes.

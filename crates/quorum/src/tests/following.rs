@@ -11,6 +11,7 @@ use dohle_protocol::messages::{
     CreateTopicsRequest, DescribeQuorumResponse, FollowMetadataRequest, FollowMetadataResponse,
 };
 use dohle_protocol::{ApiKey, Message, Reader};
+use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
 use dohle_security::{ClientIdentity, Principal};
 use futures_util::future::BoxFuture;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::wire::encode;
 use super::{CLUSTER_ID, Machine, copy_of, create_topic, join, simulate};
+use crate::store::metadata_copy::BrokerFiles;
 use crate::{
     ControllerCall, ControllerHandle, ControllerLink, ControllerResponse, MetadataFeed, MetadataFollower, QuorumError,
 };
@@ -90,6 +92,13 @@ impl Cluster {
     fn follower(&self, cluster_id: &str) -> MetadataFollower {
         let link = Arc::clone(&self.link) as Arc<dyn ControllerLink>;
         MetadataFollower::start(link, &self.machine.environment(), &self.machine.config, cluster_id)
+    }
+
+    /// Starts a broker that keeps its copy of the metadata on the disk of `machine`.
+    fn broker(&self, machine: &Machine) -> MetadataFollower {
+        machine.disk.create_directories(&machine.config.metadata_log_dir).unwrap();
+        let link = Arc::clone(&self.link) as Arc<dyn ControllerLink>;
+        MetadataFollower::start(link, &machine.environment(), &machine.config, CLUSTER_ID)
     }
 
     /// Restores the controller from an older copy of its disk.
@@ -268,7 +277,8 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
             for number in 0..below(3) {
                 create_topic(&cluster.quorum.controller(), &format!("kept-{number}")).await.unwrap();
             }
-            let follower = cluster.follower(CLUSTER_ID);
+            let broker = Machine::new(seed);
+            let follower = cluster.broker(&broker);
             cluster.caught_up(&follower).await;
             let copy = copy_of(&cluster.machine.disk, seed);
             let lost = below(4);
@@ -287,10 +297,92 @@ fn follower_stops_if_the_controller_has_lost_metadata_that_it_has() {
                 Ok(failure) => assert!(failure.to_string().contains("restored from an older backup"), "{failure}"),
                 Err(_) => cluster.caught_up(&follower).await,
             }
-            // As after the restart of a broker.
-            cluster.caught_up(&cluster.follower(CLUSTER_ID)).await;
+            drop(follower);
+            let restarted = cluster.broker(&broker);
+            let failure = timeout(Duration::from_secs(2), restarted.failed()).await;
+            assert_eq!(failure.is_ok(), lost > 0, "seed {seed}, after a restart: {failure:?}");
             u32::from(lost > 0)
         });
     }
     assert!((10..60).contains(&stopped), "{stopped} of 60 runs lost metadata");
+}
+
+/// More than a broker takes to write its copy of the metadata.
+const UNTIL_COPIED: Duration = Duration::from_secs(3);
+
+fn files_of(broker: &Machine) -> BrokerFiles {
+    let directory = broker.config.metadata_log_dir.clone();
+    BrokerFiles { disk: Arc::clone(&broker.disk) as _, directory, cluster_id: CLUSTER_ID.to_owned() }
+}
+
+/// A controller that was restored while its broker was stopped, and that broker. Only the broker knows the topic
+/// `lost`.
+async fn restored_behind_its_broker(seed: u64) -> (Cluster, Machine) {
+    let mut cluster = Cluster::start(seed).await;
+    join(&cluster.quorum.controller(), 1).await;
+    let backup = copy_of(&cluster.machine.disk, seed);
+    create_topic(&cluster.quorum.controller(), "lost").await.unwrap();
+    let broker = Machine::new(seed);
+    let follower = cluster.broker(&broker);
+    sleep(UNTIL_COPIED).await;
+    drop(follower);
+    cluster.restore(backup).await;
+    *cluster.link.is_cut.lock() = false;
+    (cluster, broker)
+}
+
+#[test]
+fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() {
+    for new_topics in [0, 5] {
+        simulate(1, async {
+            let (cluster, broker) = restored_behind_its_broker(1).await;
+            for number in 0..new_topics {
+                create_topic(&cluster.quorum.controller(), &format!("new-{number}")).await.unwrap();
+            }
+            let refused = cluster.broker(&broker);
+            let failure = timeout(UNTIL_COPIED, refused.failed()).await.unwrap().to_string();
+            assert!(failure.contains("dohle recover rebuild") && failure.contains("dohle recover join"), "{failure}");
+            assert!(refused.controller().image().is_empty());
+            sleep(UNTIL_COPIED).await;
+            let (copy, _) = files_of(&broker).read_copy().unwrap().unwrap();
+            assert!(copy.topic("lost").is_some());
+
+            files_of(&broker).set_aside().unwrap();
+            cluster.caught_up(&cluster.broker(&broker)).await;
+        });
+    }
+}
+
+#[test]
+fn broker_whose_copy_is_ahead_follows_a_quorum_that_was_rebuilt() {
+    simulate(2, async {
+        let (mut cluster, broker) = restored_behind_its_broker(2).await;
+        let mut stopped = Machine::new(2);
+        stopped.disk = copy_of(&cluster.machine.disk, 2);
+        stopped.rebuild();
+        cluster.restore(stopped.disk).await;
+        *cluster.link.is_cut.lock() = false;
+        cluster.caught_up(&cluster.broker(&broker)).await;
+    });
+}
+
+#[test]
+fn broker_whose_copy_is_old_or_damaged_starts() {
+    simulate(3, async {
+        let cluster = Cluster::start(3).await;
+        join(&cluster.quorum.controller(), 1).await;
+        let broker = Machine::new(3);
+        for round in 0..3 {
+            let follower = cluster.broker(&broker);
+            cluster.caught_up(&follower).await;
+            sleep(UNTIL_COPIED).await;
+            drop(follower);
+            for number in 0..60 {
+                create_topic(&cluster.quorum.controller(), &format!("t{round}-{number}")).await.unwrap();
+            }
+            if round == 1 {
+                broker.disk.flip_bit(&broker.config.metadata_log_dir.join("metadata-copy"), 40);
+            }
+        }
+    });
 }

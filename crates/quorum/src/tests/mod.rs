@@ -43,7 +43,7 @@ use tokio::time::{Instant, sleep};
 use self::wire::{Line, Wire};
 use crate::{
     Change, ControllerHandle, ControllerLink, Endpoint, Endpoints, FileStore, MetadataLogStore, Quorum, QuorumError,
-    QuorumOptions, StandaloneLink, StoredValue, SyncCallback,
+    QuorumOptions, Recovery, StandaloneLink, StoppedNode, StoredValue, SyncCallback,
 };
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
@@ -235,6 +235,30 @@ impl Machine {
 
     async fn start(&mut self) -> Quorum {
         self.try_start().await.unwrap()
+    }
+
+    fn stopped(&self) -> StoppedNode {
+        StoppedNode { disk: Arc::clone(&self.disk) as _, directory: "/data".into(), cluster_id: CLUSTER_ID.to_owned() }
+    }
+
+    /// Opens stores as the commands for stopped nodes do.
+    fn opener(&self) -> impl Fn(&Path) -> io::Result<Arc<dyn MetadataLogStore>> {
+        adoption::open_store(&self.disk)
+    }
+
+    /// Does what `dohle recover rebuild` does.
+    fn rebuild(&self) {
+        let environment = self.environment();
+        let node = self.stopped();
+        let stale = node.metadata(&self.opener()).unwrap().unwrap();
+        let target = (&node, &self.config, self.directory);
+        let recovery = Recovery::rebuild(target, &stale, environment.randomness.uuid(), environment.clock.now_ms());
+        recovery.unwrap().carry_out(&self.opener()).unwrap();
+    }
+
+    /// Does what `dohle recover join` does.
+    fn set_metadata_aside(&self) {
+        Recovery::join(&self.stopped(), &self.config).unwrap().carry_out(&self.opener()).unwrap();
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_model::{DirectoryId, Uuid};
+use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
 use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
@@ -200,5 +200,100 @@ fn controller_with_a_new_disk_takes_its_place_again_however_long_the_snapshot_ta
         };
         timeout(Duration::from_secs(9), joined).await.expect("it becomes a voter with the first snapshot");
         assert_eq!(quorums[leads].as_ref().unwrap().service().changes.metrics.voter_keys().len(), 3);
+    });
+}
+
+/// Stops all voters, and lets their last messages arrive.
+async fn stop_all(machines: &[Machine], quorums: &mut [Option<Quorum>]) {
+    for (machine, quorum) in machines.iter().zip(quorums) {
+        if let Some(quorum) = quorum.take() {
+            stop(machine, quorum);
+        }
+    }
+    sleep(Duration::from_secs(1)).await;
+}
+
+/// Three stopped voters, of which the first two were restored from a backup. Only the third knows the topics
+/// `lost-N`, which were created `elections` after the backup.
+async fn majority_restored(seed: u64, elections: u64, lost: u64) -> Vec<Machine> {
+    let mut machines = machines(seed);
+    let mut quorums = start_all(&mut machines).await;
+    join(&quorums[leader(&quorums).await].as_ref().unwrap().controller(), 1).await;
+    wait_for_equal_images(&quorums).await;
+    let backups = [0, 1].map(|at| copy_of(&machines[at].disk, seed));
+    for _ in 0..elections {
+        stop_all(&machines, &mut quorums).await;
+        quorums = start_all(&mut machines).await;
+        leader(&quorums).await;
+    }
+    for number in 0..lost {
+        create(quorums[leader(&quorums).await].as_ref(), &format!("lost-{number}")).await;
+    }
+    wait_for_equal_images(&quorums).await;
+    stop_all(&machines, &mut quorums).await;
+    for (machine, backup) in machines.iter_mut().zip(backups) {
+        machine.disk = backup;
+    }
+    machines
+}
+
+/// After one election, both histories have entries of the same term at the same offsets.
+#[test]
+fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
+    for seed in 0..60 {
+        simulate(seed, async {
+            let randomness = SeededRandomness::new(seed);
+            let mut machines = majority_restored(seed, seed % 2, 1 + randomness.next() % 30).await;
+            let stored = |machine: &Machine| machine.stopped().metadata(&machine.opener()).unwrap().unwrap().image;
+            let before = stored(&machines[2]);
+            let quorums = start_all(&mut machines[..2]).await;
+            for number in 0..=randomness.next() % 40 {
+                create(quorums[leader(&quorums).await].as_ref(), &format!("new-{number}")).await;
+            }
+            for attempt in 1..=2 {
+                let intact = start(&mut machines[2]).await;
+                let failure = timeout(Duration::from_secs(10), intact.failed()).await;
+                let failure = failure.unwrap_or_else(|_| panic!("seed {seed}: it goes on at start {attempt}"));
+                assert!(failure.to_string().contains("restored from an older backup"), "seed {seed}: {failure}");
+                machines[2].wire.disconnect(3);
+                intact.shutdown().await;
+                assert_eq!(stored(&machines[2]), before, "seed {seed}");
+            }
+        });
+    }
+}
+
+#[test]
+fn controller_that_is_ahead_of_a_restored_majority_gives_its_metadata_up_by_joining() {
+    simulate(1, async {
+        let mut machines = majority_restored(1, 0, 3).await;
+        let mut quorums = start_all(&mut machines[..2]).await;
+        create(quorums[leader(&quorums).await].as_ref(), "new").await;
+        machines[2].set_metadata_aside();
+        quorums.push(Some(start(&mut machines[2]).await));
+        wait_for_equal_images(&quorums).await;
+    });
+}
+
+#[test]
+fn single_node_that_is_rebuilt_after_each_restore_gives_out_no_producer_id_again() {
+    simulate(4, async {
+        let mut machine = Machine::new(4);
+        machine.start().await.shutdown().await;
+        // The numbers of a recent rebuild are ahead of the clock.
+        machine.rebuild();
+        let backup = copy_of(&machine.disk, 4);
+        let mut used_end = 0;
+        for incarnation in 1..=3 {
+            let quorum = machine.start().await;
+            assert!(quorum.controller().image().next_producer_id() >= used_end, "at start {incarnation}");
+            join(&quorum.controller(), incarnation).await;
+            quorum.controller().allocate_producer_ids(BrokerId(1)).await.unwrap();
+            used_end = quorum.controller().image().next_producer_id();
+            quorum.shutdown().await;
+            sleep(Duration::from_secs(60)).await;
+            machine.disk = copy_of(&backup, 4);
+            machine.rebuild();
+        }
     });
 }

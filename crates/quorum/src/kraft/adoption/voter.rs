@@ -22,15 +22,13 @@ use super::kafkas_log::{self, KafkaLog, KafkaMetadata};
 use super::{AdoptionSource, ConvertedLog, check_no_topic_is_tiered, read_vote};
 use crate::consensus::batch::Batch;
 use crate::consensus::codec;
+use crate::consensus::history_check::UNKNOWN_TIME;
 use crate::consensus::replica::{Member, ReplicaKey, StaticVoters};
 use crate::consensus::types::{Entry, Membership, Payload, StoredMembership, log_id};
 use crate::store::snapshot::{self, SnapshotContents};
 
 /// The level of `metadata.version` of Kafka 3.9. Earlier ones have other rules for directories and epochs.
 const KAFKA_3_9_LEVEL: i16 = 21;
-/// Stands for the time of a converted record. Voters with different checkpoints would not agree on the real one, and a
-/// broker takes different times at one offset for different histories.
-const UNKNOWN_TIME: i64 = -1;
 
 /// The key of an adopted voter. It has no directory id in either kind of quorum, because a voter whose log ends before
 /// the quorum became dynamic must have the same key for itself as the others have for it.
@@ -112,6 +110,8 @@ fn highest_levels(end: &KafkaMetadata, id: i32) -> BTreeMap<String, i16> {
     features::SUPPORTED.iter().map(|(name, own)| ((*name).to_owned(), highest(name).min(own.max))).collect()
 }
 
+/// The result has no times. Voters with different checkpoints would not agree on them, and nodes take different times
+/// at one offset for different histories.
 fn convert(KafkaLog { checkpoint, batches, .. }: KafkaLog, config: &ServerConfig) -> io::Result<ConvertedLog> {
     let mut converted = ConvertedLog::default();
     let mut next = 0;
