@@ -45,6 +45,7 @@ use crate::following::subscription::{DeltaSubscription, OwnFounding, Publication
 use crate::kraft::adoption::{AdoptedVoter, KafkaWatch, WayBack, voter_key};
 use crate::store::folder::{METADATA_FOLDER, STORE_FOLDER, has_metadata_log, last_recovery};
 use crate::store::log_store::{LogStore, position};
+use crate::store::snapshot_store::SnapshotStore;
 use crate::store::synced_end::{Position, SyncedEnd};
 use crate::store::{MetadataLogStore, OpenStore};
 use crate::store::{snapshot, snapshot_trigger, stalls};
@@ -357,7 +358,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
     let way_back = adopted.filter(|adopted| !adopted.is_finalized).map(|adopted| Arc::new(WayBack::new(adopted)));
     let progress = log.progress();
     let (reverted, reverted_replicas) = mpsc::channel(1);
-    let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted);
+    let peers = startup.peers(Arc::clone(&options.replicas), replica, reverted, machine.snapshots());
     let knows_cluster = options.has_partitions || is_recovered;
     let (raft, metrics) = match startup.start_raft(peers, log, machine, moved_voters, knows_cluster).await {
         Ok(started) => started,
@@ -415,6 +416,7 @@ async fn start(options: QuorumOptions) -> Result<Quorum, QuorumError> {
         tokio::spawn(forget_moves(metrics.clone(), environment.clone(), folder.clone())),
         tokio::spawn(SeededRuntime::scope(environment.randomness.below(u64::MAX), watched)),
         tokio::spawn(snapshot_trigger::run(raft.clone(), Arc::clone(config), unsnapshotted_bytes)),
+        tokio::spawn(snapshot_trigger::repair(raft.clone(), quorum.service.durable_end.snapshots.clone())),
         tokio::spawn(Arc::clone(&quorum.synced_end).keep()),
         tokio::spawn(announce_leader(raft.clone(), metrics.clone(), Arc::clone(&options.controllers))),
         tokio::spawn(send_again(raft, reverted_replicas)),
@@ -494,12 +496,14 @@ impl Startup {
         link: Arc<dyn ReplicaLink>,
         own_key: ReplicaKey,
         reverted: mpsc::Sender<(ReplicaKey, oneshot::Sender<()>)>,
+        snapshots: SnapshotStore,
     ) -> Peers {
         let answer_max_ms = u64::try_from(self.config.controller_quorum_request_timeout_ms).unwrap_or(0);
         Peers {
             link,
             members: Arc::default(),
             offload: Arc::clone(&self.snapshot_work),
+            snapshots,
             cluster_id: Arc::clone(&self.cluster_id),
             own_key,
             silent: Arc::default(),

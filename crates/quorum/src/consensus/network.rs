@@ -34,6 +34,7 @@ use crate::consensus::types::{LogId, Snapshot, Types, Vote};
 use crate::controller::handle::{ControllerCall, ControllerLink, ControllerResponse};
 use crate::error::QuorumError;
 use crate::store::snapshot::SnapshotFile;
+use crate::store::snapshot_store::SnapshotStore;
 
 /// The size of the parts in which a snapshot is sent.
 const PART_BYTES: usize = 1024 * 1024;
@@ -41,7 +42,7 @@ const PART_BYTES: usize = 1024 * 1024;
 const BYTES_PER_SECOND_MIN: usize = 4 * 1024 * 1024;
 /// A slow disk must not make the sender begin again for ever: a part may take so many times as long as other messages.
 const SNAPSHOT_PATIENCE: u32 = 3;
-/// The time before the next attempt to send a snapshot that the receiver could not store.
+/// The time before the next attempt to send a snapshot that was damaged, or that the receiver could not store.
 const SEND_SNAPSHOT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The connection that a message takes. A message never waits for the response to one of another lane.
@@ -120,6 +121,7 @@ pub(crate) struct Peers {
     /// Knows the current addresses. Set once the consensus library runs.
     pub(crate) members: Arc<OnceLock<Metrics>>,
     pub(crate) offload: Arc<dyn Offload>,
+    pub(crate) snapshots: SnapshotStore,
     pub(crate) cluster_id: Arc<str>,
     pub(crate) own_key: ReplicaKey,
     /// The replicas that did not answer the last message, so that a persistent failure is logged only once.
@@ -407,6 +409,11 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        if !self.peers.snapshots.verify().await {
+            // The library takes the current snapshot anew for each attempt.
+            sleep(SEND_SNAPSHOT_AGAIN).await;
+            return Err(self.unreachable("the snapshot for it is damaged, and is being replaced").into());
+        }
         let Snapshot { meta, snapshot: SnapshotFile { disk, path } } = snapshot;
         let read = self.peers.offload.run(move || disk.read_to_end(&path)).await;
         let file = Bytes::from(read.map_err(|error| self.unreachable(format!("cannot read the snapshot: {error}")))?);

@@ -22,11 +22,11 @@ use crate::consensus::lost_entries::LostEntries;
 use crate::consensus::peer_codec::{self, Kind, SnapshotPart};
 use crate::consensus::peer_foundings::HELD_BACK;
 use crate::consensus::replica::ReplicaKey;
-use crate::consensus::types::{Raft, SeededRuntime, Snapshot, Types, Vote};
+use crate::consensus::types::{LogId, Raft, SeededRuntime, Snapshot, Types, Vote};
 use crate::consensus::voter_changes::VoterChanges;
 use crate::kraft::adoption::{AcceptedEntries, WayBack};
 use crate::store::log_store::position;
-use crate::store::snapshot::SnapshotFile;
+use crate::store::snapshot::{self, SnapshotFile};
 use crate::store::snapshot_space::SnapshotSpace;
 use crate::store::snapshot_store::{SnapshotStore, received_path};
 use crate::store::synced_end::{Position, SyncedEnd};
@@ -313,6 +313,7 @@ impl ReplicaService {
             Ok(room) => *received = PartialSnapshot { size_bytes: position + size, room: Some(room) },
             Err(error) => {
                 *received = PartialSnapshot::default();
+                let error = blame_sender(error, &vote, meta.last_log_id.as_ref());
                 tracing::error!(%error, "cannot store the snapshot of the metadata that another controller is sending");
                 return Err(error);
             }
@@ -360,6 +361,16 @@ fn write_part(
         SnapshotFile { disk: Arc::clone(disk), path: path.to_owned() }.check()?;
     }
     Ok(room)
+}
+
+/// Names the file of the sender if a received snapshot is damaged. One of an earlier release does not verify it.
+fn blame_sender(error: io::Error, sender: &Vote, last: Option<&LogId>) -> io::Error {
+    if error.kind() != io::ErrorKind::InvalidData {
+        return error;
+    }
+    let name = snapshot::file_name(last);
+    let reason = format!("the file {name} of controller {} has arrived damaged", sender.leader_id.voted_for.id);
+    io::Error::new(error.kind(), reason)
 }
 
 fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {

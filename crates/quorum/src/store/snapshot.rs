@@ -27,6 +27,8 @@ use crate::store::snapshot_space::SnapshotSpace;
 const SUFFIX: &str = ".checkpoint";
 /// Appended to the name while a snapshot is being written.
 const UNFINISHED: &str = ".part";
+/// Appended to the name of a snapshot that was found damaged. Nothing reads or deletes such a file.
+const DAMAGED: &str = ".damaged";
 /// The file for a snapshot that another replica is sending, in the folder of the snapshots.
 pub(crate) const RECEIVED: &str = "received-snapshot";
 /// The tag of the membership in the header record, far above those assigned by Kafka.
@@ -58,7 +60,7 @@ pub(crate) struct SnapshotContents {
 }
 
 /// The name of the snapshot with everything up to and including `last`. As in Kafka, an empty snapshot is named `0-0`.
-fn file_name(last: Option<&LogId>) -> String {
+pub(crate) fn file_name(last: Option<&LogId>) -> String {
     let (end, epoch) = last.map_or((0, 0), |last| (last.index + 1, last.leader_id.term));
     format!("{end:020}-{epoch:010}{SUFFIX}")
 }
@@ -470,6 +472,16 @@ impl SnapshotFile {
         if ends_with_footer { Ok(membership) } else { Err(self.damaged(&"it has no footer")) }
     }
 
+    /// Gives the file a name under which no newer snapshot deletes it, if it still exists. Blocks.
+    pub(crate) fn set_aside(&self) -> io::Result<()> {
+        let mut name = self.path.as_os_str().to_owned();
+        name.push(DAMAGED);
+        match self.disk.rename(&self.path, Path::new(&name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
+    }
+
     fn read_header(&self, batches: &mut Batches<'_>) -> io::Result<(i64, StoredMembership)> {
         let Some((_, batch)) = batches.next()? else { return Err(self.damaged(&"it is empty")) };
         let records = record_batch::records(&batch).map_err(|error| self.damaged(&error))?;
@@ -490,7 +502,7 @@ impl SnapshotFile {
         });
         let timestamp = timestamp.map_err(|error| self.damaged(&error))?;
         let membership = membership.ok_or_else(|| self.damaged(&"the voters are missing"))?;
-        Ok((timestamp, codec::decode_stored_membership(&membership)?))
+        Ok((timestamp, codec::decode_stored_membership(&membership).map_err(|error| self.damaged(&error))?))
     }
 
     /// Reads the file batch by batch. Segments of Apache Kafka's metadata log have the same format.

@@ -1,5 +1,7 @@
 //! The current snapshot of a replica. Two may be in the making at a time: one that the replica writes, and a later one
 //! that it receives. **A snapshot never replaces a newer one**, because the log before the newer one has been removed.
+//!
+//! A running replica has all metadata in memory, so it replaces a damaged snapshot without help.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,7 @@ use std::sync::Arc;
 
 use dohle_seams::{Disk, Offload, OffloadExt};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::consensus::types::{LogId, SnapshotMeta};
 use crate::store::snapshot::{self, PreparedSnapshot, SnapshotContents, SnapshotFile};
@@ -20,6 +23,8 @@ pub(crate) struct SnapshotStore {
     current: Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>,
     /// Held from the comparison with the current snapshot until it is replaced. Only for work that may block.
     replacing: Arc<Mutex<()>>,
+    /// Whether the current snapshot cannot be read. Changes only while `replacing` is held.
+    is_damaged: watch::Sender<bool>,
 }
 
 impl SnapshotStore {
@@ -32,7 +37,7 @@ impl SnapshotStore {
         is_needed: bool,
     ) -> io::Result<Self> {
         let current = Arc::new(Mutex::new(snapshot::newest(&disk, &folder, is_needed)?));
-        Ok(Self { disk, offload, folder, current, replacing: Arc::default() })
+        Ok(Self { disk, offload, folder, current, replacing: Arc::default(), is_damaged: watch::Sender::new(false) })
     }
 
     /// The current snapshot.
@@ -43,6 +48,34 @@ impl SnapshotStore {
     /// The last entry in the current snapshot.
     pub(crate) fn end(&self) -> Option<LogId> {
         self.current.lock().as_ref().and_then(|(meta, _)| meta.last_log_id)
+    }
+
+    /// Reads the current snapshot, and returns whether it is intact, or there is none. The next one replaces a damaged
+    /// one even if it has the same end.
+    pub(crate) async fn verify(&self) -> bool {
+        let store = self.clone();
+        let work = move || {
+            // A file that a newer one has just deleted must not pass for a lost one.
+            let _replacing = store.replacing.lock();
+            if *store.is_damaged.borrow() {
+                return false;
+            }
+            let Some((_, file)) = store.current() else { return true };
+            let Err(error) = file.check() else { return true };
+            tracing::warn!(
+                path = %file.path.display(),
+                %error,
+                "the snapshot of the metadata cannot be read: this controller writes a new one, and keeps that file aside"
+            );
+            store.is_damaged.send_replace(true);
+            false
+        };
+        self.offload.run(work).await
+    }
+
+    /// Whether [`verify`](Self::verify) has found the current snapshot damaged, as a channel that reports changes.
+    pub(crate) fn is_damaged(&self) -> watch::Receiver<bool> {
+        self.is_damaged.subscribe()
     }
 
     /// Stands for a snapshot that was not written.
@@ -94,12 +127,21 @@ impl SnapshotStore {
     /// Blocks.
     fn replace(&self, meta: SnapshotMeta, prepared: PreparedSnapshot) -> io::Result<Option<SnapshotFile>> {
         let _replacing = self.replacing.lock();
-        if self.current.lock().as_ref().is_some_and(|(current, _)| current.last_log_id >= meta.last_log_id) {
-            prepared.discard(&*self.disk)?;
-            return Ok(None);
+        if let Some((current, file)) = self.current() {
+            let is_damaged = *self.is_damaged.borrow();
+            let is_newer = meta.last_log_id > current.last_log_id;
+            let is_repair = is_damaged && meta.last_log_id == current.last_log_id;
+            if !is_newer && !is_repair {
+                prepared.discard(&*self.disk)?;
+                return Ok(None);
+            }
+            if is_damaged {
+                file.set_aside()?;
+            }
         }
         let file = prepared.finish(&self.disk, &self.folder)?;
         *self.current.lock() = Some((meta, file.clone()));
+        self.is_damaged.send_replace(false);
         Ok(Some(file))
     }
 }

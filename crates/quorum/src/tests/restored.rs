@@ -203,6 +203,29 @@ fn controller_with_a_new_disk_takes_its_place_again_however_long_the_snapshot_ta
     });
 }
 
+#[test]
+fn leader_replaces_its_damaged_snapshot_instead_of_sending_it() {
+    simulate(5, async {
+        let mut machines = machines(5);
+        let mut quorums = start_all(&mut machines).await;
+        let leads = leader(&quorums).await;
+        join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
+        let behind = (leads + 1) % 3;
+        stop(&machines[behind], quorums[behind].take().unwrap());
+        for number in 0..MANY {
+            create(quorums[leads].as_ref(), &format!("t{number}")).await;
+        }
+        quorums[leads].as_ref().unwrap().raft.trigger().snapshot().await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+        let path = Machine::folder().join(&snapshots(&machines[leads])[0]);
+        machines[leads].disk.flip_bit(&path, 1000);
+        let damaged = machines[leads].disk.read_to_end(&path).unwrap();
+        quorums[behind] = Some(start(&mut machines[behind]).await);
+        wait_for_equal_images(&quorums).await;
+        assert_eq!(machines[leads].disk.read_to_end(&path.with_extension("checkpoint.damaged")).unwrap(), damaged);
+    });
+}
+
 /// Stops all voters, and lets their last messages arrive.
 async fn stop_all(machines: &[Machine], quorums: &mut [Option<Quorum>]) {
     for (machine, quorum) in machines.iter().zip(quorums) {

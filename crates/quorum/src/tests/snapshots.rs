@@ -226,3 +226,32 @@ fn replica_continues_if_a_snapshot_does_not_fit_on_the_disk() {
         quorum.shutdown().await;
     });
 }
+
+#[test]
+fn damaged_or_lost_snapshot_is_replaced_within_a_day() {
+    for is_lost in [false, true] {
+        simulate(7, async {
+            let mut machine = Machine::new(7);
+            let quorum = machine.start().await;
+            join(&quorum.controller(), 1).await;
+            // More entries than are kept before a snapshot, so that a start needs it.
+            for number in 0..40 {
+                create_topic(&quorum.controller(), &format!("t{number}")).await.unwrap();
+            }
+            sleep(Duration::from_secs(3 * 60 * 60)).await;
+            let mut expected = checkpoints(&machine);
+            let path = Machine::folder().join(&expected[0]);
+            if is_lost {
+                machine.disk.remove_file(&path).unwrap();
+            } else {
+                machine.disk.flip_bit(&path, 1000);
+                expected.push(format!("{}.damaged", expected[0]));
+            }
+            sleep(Duration::from_secs(24 * 60 * 60)).await;
+            assert_eq!(checkpoints(&machine), expected);
+            let before = quorum.controller().image();
+            quorum.shutdown().await;
+            assert_eq!(contents(&machine.start().await.controller().image()), contents(&before));
+        });
+    }
+}
