@@ -32,7 +32,7 @@ impl RocksDbStore {
     ///
     /// # Errors
     /// Returns the disk's error, or `InvalidData` if durable data is damaged. In that case the replica must not
-    /// continue: format it again and add it to its quorum anew.
+    /// continue: it needs the metadata of another one.
     pub fn open(folder: &Path) -> io::Result<Self> {
         check_names(folder)?;
         let database =
@@ -62,7 +62,7 @@ fn check_names(folder: &Path) -> io::Result<()> {
         let name = entry?.file_name();
         // A database whose making was cut off has neither.
         if [".log", ".sst"].iter().any(|suffix| name.to_string_lossy().ends_with(suffix)) {
-            let reason = "the file CURRENT is missing. Put it back, or restore the log directory from a backup";
+            let reason = "the file CURRENT is missing. Put it back if you have it";
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
     }
@@ -73,15 +73,11 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the store is closed")
 }
 
-/// The error of a start, which names the way out if the files are damaged.
+/// The error of a start. RocksDB reports a manifest that is missing as an error of the disk, but it is damage.
 fn opening_error(error: rocksdb::Error) -> io::Error {
-    let error = to_io_error(error);
-    match error.kind() {
-        io::ErrorKind::InvalidData => {
-            io::Error::new(error.kind(), format!("{error}. Restore the log directory from a backup"))
-        }
-        _ => error,
-    }
+    let message = error.as_ref();
+    let lacks_manifest = message.contains("MANIFEST") && message.contains("No such file or directory");
+    if lacks_manifest { io::Error::new(io::ErrorKind::InvalidData, error) } else { to_io_error(error) }
 }
 
 pub(crate) fn to_io_error(error: rocksdb::Error) -> io::Error {

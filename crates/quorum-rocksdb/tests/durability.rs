@@ -81,6 +81,17 @@ fn a_database_without_its_current_file_is_refused_and_left_as_it_is() {
 }
 
 #[test]
+fn missing_manifest_counts_as_damage() {
+    let folder = tempfile::tempdir().unwrap();
+    written(folder.path());
+    for entry in LiveDisk.list(folder.path()).unwrap().iter().filter(|entry| entry.name.starts_with("MANIFEST")) {
+        LiveDisk.remove_file(&folder.path().join(&entry.name)).unwrap();
+    }
+    let error = RocksDbStore::open(folder.path()).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidData, "{error}");
+}
+
+#[test]
 fn entries_and_values_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     written(folder.path());

@@ -12,6 +12,11 @@ use crate::consensus::replica::ReplicaKey;
 pub(crate) const KEEP_OR_GIVE_UP: &str = "The data of this node is unchanged. To keep its metadata, stop all nodes, and \
     rebuild the quorum from it with `dohle recover rebuild`. To give it up instead, run `dohle recover join` for this node";
 
+/// What an operator can do about a controller whose own metadata is damaged or incomplete.
+pub(crate) const JOIN_OR_RECOVER: &str = "If the other controllers have a majority without this one, run `dohle recover \
+    join` for this node, which then copies their metadata. Otherwise, find the latest metadata with `dohle recover \
+    inspect`, or restore a backup";
+
 /// Why the controller did not answer, or the quorum did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumError {
@@ -50,11 +55,16 @@ pub enum QuorumError {
         #[source]
         source: io::Error,
     },
+    /// A file of the metadata log is damaged, so the quorum does not start.
+    #[error("{path}: {reason}. {JOIN_OR_RECOVER}")]
+    Damaged {
+        /// The file or folder.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
     /// The log has lost entries that had been durable.
-    #[error(
-        "{path} has lost metadata: its log ends at {found} but was durable up to {expected}. This replica must not \
-         continue; reformat the directory and add it to the quorum again"
-    )]
+    #[error("{path} has lost metadata: its log ends at {found} but was durable up to {expected}. {JOIN_OR_RECOVER}")]
     LogLost {
         /// The folder.
         path: PathBuf,
@@ -93,7 +103,7 @@ pub enum QuorumError {
     /// The log is gone, but files beside it show that there was one.
     #[error(
         "{path} is missing or empty, but the files beside it show that it held the cluster's metadata. Nothing was changed: \
-         put the folder back, or restore the whole log directory from a backup"
+         put the folder back if you have it. {JOIN_OR_RECOVER}"
     )]
     StoreMissing {
         /// The store's folder.
@@ -140,6 +150,15 @@ impl QuorumError {
         move |source| Self::Storage { path, source }
     }
 
+    /// Like [`storage`](Self::storage), for the files of a starting replica, whose damage has a remedy.
+    pub(crate) fn opening(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| match source.kind() {
+            io::ErrorKind::InvalidData => Self::Damaged { path, reason: source.to_string() },
+            _ => Self::Storage { path, source },
+        }
+    }
+
     /// The error code returned to clients.
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
@@ -151,6 +170,7 @@ impl QuorumError {
             Self::EarlierRelease(_) => ErrorCode::UnsupportedVersion,
             Self::Failed(_)
             | Self::Storage { .. }
+            | Self::Damaged { .. }
             | Self::LogLost { .. }
             | Self::KafkasLog { .. }
             | Self::Interrupted { .. }

@@ -655,7 +655,7 @@ fn open(
 ) -> Result<StoredState, QuorumError> {
     let disk = &environment.disk;
     let store_folder = folder.join(STORE_FOLDER);
-    let storage = || QuorumError::storage(folder);
+    let storage = || QuorumError::opening(folder);
     if disk.facts(&store_folder).map_err(storage())?.is_none() {
         disk.create_directories(&store_folder).map_err(storage())?;
         for created in [Some(folder), folder.parent()].into_iter().flatten() {
@@ -664,7 +664,7 @@ fn open(
     }
     // Before the store is opened, which may need the room.
     snapshot::delete_unfinished(&**disk, folder).map_err(storage())?;
-    let store = open_store(&store_folder).map_err(QuorumError::storage(&store_folder))?;
+    let store = open_store(&store_folder).map_err(QuorumError::opening(&store_folder))?;
     let offload = &environment.offload;
     let opened = (|| {
         let synced_end = Arc::new(SyncedEnd::open(Arc::clone(disk), Arc::clone(offload), folder).map_err(storage())?);
@@ -689,9 +689,8 @@ fn open(
             let members = log.last_membership().map_err(storage())?.or(snapshot.map(|meta| meta.last_membership));
             let Some(snapshot_end) = snapshot_end.filter(|_| members.is_some_and(|it| it.voter_ids().count() > 1))
             else {
-                let reason = "the snapshot with the beginning of the metadata log is missing: restore the log directory from \
-                              a backup";
-                return Err(QuorumError::Start { path: folder.to_owned(), reason: reason.to_owned() });
+                let reason = "the snapshot with the beginning of the metadata log is missing";
+                return Err(QuorumError::Damaged { path: folder.to_owned(), reason: reason.to_owned() });
             };
             tracing::warn!(
                 snapshot_end = snapshot_end.index + 1,

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::consensus::codec;
 use crate::consensus::types::{Entry, LogId, Payload, StoredMembership, Types, Vote};
+use crate::error::JOIN_OR_RECOVER;
 use crate::store::synced_end::{Position, SyncedEnd};
 use crate::store::{Change, MetadataLogStore, StoredValue, SyncCallback};
 
@@ -114,8 +115,12 @@ impl LogStore {
     }
 
     fn read(&self, indexes: Range<u64>, size_bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let entries: Vec<Entry> =
-            self.store.entries(indexes, size_bytes_max)?.iter().map(codec::decode_entry).collect::<io::Result<_>>()?;
+        // The store notices some damage only now. An entry that cannot be decoded is more likely of a later release.
+        let stored = self.store.entries(indexes, size_bytes_max).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => io::Error::new(error.kind(), format!("{error}. {JOIN_OR_RECOVER}")),
+            _ => error,
+        })?;
+        let entries: Vec<Entry> = stored.iter().map(codec::decode_entry).collect::<io::Result<_>>()?;
         let hole = entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index);
         match hole {
             Some(pair) => Err(io::Error::new(

@@ -137,8 +137,7 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Position>>
         return Ok(None);
     }
     let malformed = || {
-        let reason =
-            "does not contain a log position. Restore it, or delete it if the metadata log is known to be complete";
+        let reason = "does not contain a log position. Delete it only if the metadata log is known to be complete";
         io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
     };
     let text = String::from_utf8(bytes).map_err(|_| malformed())?;

@@ -145,6 +145,6 @@ fn malformed_log_end_checkpoint_is_rejected() {
         let path = Machine::folder().join("log-end-checkpoint");
         machine.disk.replace_file(Path::new(&path), b"0\n1\n1 ").unwrap();
         let error = machine.try_start().await.unwrap_err();
-        assert!(matches!(error, QuorumError::Storage { .. }), "{error}");
+        assert!(matches!(error, QuorumError::Damaged { .. }), "{error}");
     });
 }

@@ -226,6 +226,33 @@ fn leader_replaces_its_damaged_snapshot_instead_of_sending_it() {
     });
 }
 
+#[test]
+fn controller_with_damaged_files_advises_joining_which_mends_it() {
+    let damages: [fn(&SimulatedDisk); 4] = [
+        |disk| disk.flip_bit(&Machine::folder().join("quorum/quorum.log"), 60),
+        |disk| disk.flip_bit(&Machine::folder().join("log-end-checkpoint"), 0),
+        |disk| disk.replace_file(&Machine::folder().join("quorum/quorum.log"), b"").unwrap(),
+        |disk| disk.remove_directory_all(&Machine::folder().join("quorum")).unwrap(),
+    ];
+    for damage in damages {
+        simulate(6, async {
+            let mut machines = machines(6);
+            let mut quorums = start_all(&mut machines).await;
+            let leads = leader(&quorums).await;
+            join(&quorums[leads].as_ref().unwrap().controller(), 1).await;
+            wait_for_equal_images(&quorums).await;
+            let damaged = (leads + 1) % 3;
+            quorums[damaged].take().unwrap().shutdown().await;
+            damage(&machines[damaged].disk);
+            let error = machines[damaged].try_start().await.unwrap_err().to_string();
+            assert!(error.contains("run `dohle recover join` for this node"), "{error}");
+            machines[damaged].set_metadata_aside();
+            quorums[damaged] = Some(start(&mut machines[damaged]).await);
+            wait_for_equal_images(&quorums).await;
+        });
+    }
+}
+
 /// Stops all voters, and lets their last messages arrive.
 async fn stop_all(machines: &[Machine], quorums: &mut [Option<Quorum>]) {
     for (machine, quorum) in machines.iter().zip(quorums) {
