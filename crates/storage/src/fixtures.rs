@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
 use dohle_config::{ServerConfig, Settings};
-use dohle_seams::Disk;
+use dohle_quorum::{FileStore, MetadataLogStore};
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
+use dohle_seams::{Disk, Offload};
 
 use crate::format::format;
 use crate::options::FormatOptions;
@@ -49,4 +52,24 @@ pub(crate) fn all_files(disk: &SimulatedDisk, folder: &Path) -> BTreeMap<PathBuf
         }
     }
     found
+}
+
+#[derive(Debug)]
+struct AtOnce;
+
+impl Offload for AtOnce {
+    fn spawn(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
+    fn pool(&self, _: &'static str, _: usize) -> Arc<dyn Offload> {
+        Arc::new(Self)
+    }
+
+    fn pause(&self, _: Duration) {}
+}
+
+/// Opens the stores of stopped nodes.
+pub(crate) fn opener(disk: &SimulatedDisk) -> impl Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>> {
+    move |folder| Ok(Arc::new(FileStore::open(disk, Arc::new(AtOnce), folder)?))
 }

@@ -2,23 +2,26 @@
 
 mod inspect;
 mod options;
+#[cfg(test)]
+mod tests;
 
 use std::io::{BufRead, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dohle_config::ServerConfig;
 use dohle_log::LogDirectory;
 use dohle_metadata::features::REPORTS_LOGS;
-use dohle_quorum::{Recovery, StoppedNode};
+use dohle_quorum::{Recovery, StoppedNode, StoredMetadata};
 use dohle_seams::live::{LiveClock, LiveRandomness};
-use dohle_seams::{RandomnessExt, WallClock};
+use dohle_seams::{Disk, RandomnessExt, WallClock};
 
 pub use self::options::RecoverCommand;
-use self::options::{AddressOptions, NodeOptions, RebuildOptions};
+use self::options::{AddressOptions, JoinOptions, NodeOptions, RebuildOptions};
 use crate::{OpenStore, live_disk, ownership};
 
 /// How long another controller may take to accept a connection.
@@ -67,6 +70,17 @@ impl Terminal<'_> {
     }
 }
 
+/// A host and a port.
+type Address = (String, u16);
+
+/// What the commands reach on the machine where they run.
+struct Machine<'a> {
+    disk: Arc<dyn Disk>,
+    open_store: OpenStore<'a>,
+    /// See [`running_controller`].
+    running_controller: fn(&ServerConfig) -> Option<Address>,
+}
+
 /// The `metadata.log.dir` of a node, which cannot start while this exists.
 struct LockedNode {
     directory: LogDirectory,
@@ -74,14 +88,14 @@ struct LockedNode {
 }
 
 impl LockedNode {
-    fn open(path: &Path) -> anyhow::Result<Self> {
-        let directory = LogDirectory::open(live_disk(), path)?;
+    fn open(disk: &Arc<dyn Disk>, path: &Path) -> anyhow::Result<Self> {
+        let directory = LogDirectory::open(Arc::clone(disk), path)?;
         let cluster_id = directory.meta().cluster_id.clone();
-        Ok(Self { directory, node: StoppedNode { disk: live_disk(), directory: path.to_owned(), cluster_id } })
+        Ok(Self { directory, node: StoppedNode { disk: Arc::clone(disk), directory: path.to_owned(), cluster_id } })
     }
 
-    fn of(config: &ServerConfig) -> anyhow::Result<Self> {
-        let locked = Self::open(&config.metadata_log_dir)?;
+    fn of(disk: &Arc<dyn Disk>, config: &ServerConfig) -> anyhow::Result<Self> {
+        let locked = Self::open(disk, &config.metadata_log_dir)?;
         let owner = locked.directory.meta().node_id;
         if owner != config.node_id.0 {
             bail!("{} belongs to node {owner}, but node.id is {}", config.metadata_log_dir.display(), config.node_id);
@@ -101,9 +115,20 @@ pub fn recover(
     open_store: OpenStore<'_>,
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<ExitCode> {
+    run(command, load, &Machine { disk: live_disk(), open_store, running_controller }, terminal)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run(
+    command: &RecoverCommand,
+    load: &dyn Fn(&Path) -> anyhow::Result<ServerConfig>,
+    machine: &Machine<'_>,
+    terminal: &mut Terminal<'_>,
+) -> anyhow::Result<()> {
+    let open_store = machine.open_store;
     let on_node = |options: &NodeOptions, work: &mut dyn FnMut(&ServerConfig, &LockedNode) -> anyhow::Result<()>| {
         let config = load(&options.config)?;
-        ownership::keep(&config.metadata_log_dir, || work(&config, &LockedNode::of(&config)?))
+        ownership::keep(&config.metadata_log_dir, || work(&config, &LockedNode::of(&machine.disk, &config)?))
     };
     match command {
         RecoverCommand::Inspect(options) => {
@@ -111,26 +136,25 @@ pub fn recover(
             for file in &options.config {
                 folders.push(load(file)?.metadata_log_dir);
             }
-            inspect::inspect(&folders, open_store, terminal.out)
+            inspect::inspect(&folders, machine, terminal.out)
         }
         RecoverCommand::Rebuild(options) => {
-            on_node(&options.node, &mut |config, locked| rebuild(options, config, locked, open_store, terminal))
+            on_node(&options.node, &mut |config, locked| rebuild(options, config, locked, machine, terminal))
         }
         RecoverCommand::Join(options) => {
-            on_node(options, &mut |config, locked| join(options, config, &locked.node, open_store, terminal))
+            on_node(&options.node, &mut |config, locked| join(options, config, &locked.node, machine, terminal))
         }
         RecoverCommand::Addresses(options) => {
             on_node(&options.node, &mut |config, locked| addresses(options, config, &locked.node, open_store, terminal))
         }
-    }?;
-    Ok(ExitCode::SUCCESS)
+    }
 }
 
 fn rebuild(
     options: &RebuildOptions,
     config: &ServerConfig,
     locked: &LockedNode,
-    open_store: OpenStore<'_>,
+    machine: &Machine<'_>,
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<()> {
     if !config.roles.controller {
@@ -146,12 +170,12 @@ fn rebuild(
             writeln!(terminal.out, "An earlier rebuild was interrupted. Its last steps will be repeated.")?;
             rest
         }
-        None => plan_rebuild(options, config, locked, open_store, terminal.out)?,
+        None => plan_rebuild(options, config, locked, machine, terminal.out)?,
     };
     if !terminal.confirm(&options.node)? {
         return Ok(());
     }
-    let kept = recovery.carry_out(open_store)?;
+    let kept = recovery.carry_out(machine.open_store)?;
     let out = &mut *terminal.out;
     writeln!(out, "Rebuilt. The former files of this node are in {}.", kept.display())?;
     writeln!(out, "1. Start this node.")?;
@@ -170,35 +194,21 @@ fn plan_rebuild(
     options: &RebuildOptions,
     config: &ServerConfig,
     LockedNode { directory, node }: &LockedNode,
-    open_store: OpenStore<'_>,
+    machine: &Machine<'_>,
     out: &mut dyn Write,
 ) -> anyhow::Result<Recovery> {
-    let is_other = |from: &&Path| std::fs::canonicalize(from).ok() != std::fs::canonicalize(&node.directory).ok();
-    let from = options.from.as_deref().filter(is_other);
-    let mut stale = None;
-    match from {
-        None => stale = node.metadata(open_store)?,
-        Some(from) => ownership::keep(from, || {
-            let source = LockedNode::open(from)?;
-            if source.node.cluster_id != node.cluster_id {
-                bail!(
-                    "{} belongs to cluster {}, and this node to {}: format it with the former id",
-                    from.display(),
-                    source.node.cluster_id,
-                    node.cluster_id
-                );
-            }
-            stale = source.node.metadata(open_store)?;
-            Ok(())
-        })?,
-    }
+    let from = options.from.as_deref().filter(|from| !is_same_path(from, &node.directory));
+    let stale = match from {
+        None => node.metadata(machine.open_store)?,
+        Some(from) => read_source(from, node, machine)?,
+    };
     let source = from.unwrap_or(&node.directory).display();
-    let stale = stale.with_context(|| {
+    let mut stale = stale.with_context(|| {
         format!(
             "{source} has no metadata. Find the latest with `dohle recover inspect`, and name its folder with --from"
         )
     })?;
-    if let Some((host, port)) = running_controller(config).filter(|_| !options.ignore_running) {
+    if let Some((host, port)) = (machine.running_controller)(config).filter(|_| !options.ignore_running) {
         bail!(
             "the controller at {host}:{port} accepts connections. Stop all controllers first: those with metadata could go \
              on as a second quorum. If you know that it has none, add --ignore-running"
@@ -206,9 +216,11 @@ fn plan_rebuild(
     }
     writeln!(out, "The quorum of cluster {} will be rebuilt from {source}:", node.cluster_id)?;
     inspect::describe(&stale, out)?;
-    if let Some(own) = from.and_then(|_| node.metadata(open_store).ok().flatten()) {
+    if let Some(own) = from.and_then(|_| node.metadata(machine.open_store).ok().flatten()) {
         writeln!(out, "That replaces the metadata in {}:", node.directory.display())?;
         inspect::describe(&own, out)?;
+        // It may be that of an earlier rebuild from the same copy, whose epochs are in the logs.
+        stale.epoch = stale.epoch.max(own.epoch);
     }
     writeln!(out, "What will happen:")?;
     writeln!(
@@ -234,13 +246,47 @@ fn plan_rebuild(
     Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), LiveClock.now_ms())?)
 }
 
+/// Reads the metadata that `--from` names for a rebuild of `own`, which is locked already.
+fn read_source(from: &Path, own: &StoppedNode, machine: &Machine<'_>) -> anyhow::Result<Option<StoredMetadata>> {
+    let path = std::path::absolute(from).with_context(|| format!("cannot find {}", from.display()))?;
+    let set_aside_in = StoppedNode::directory_of_set_aside(&path);
+    let read = |node: &StoppedNode| match set_aside_in {
+        Some(_) => node.set_aside_metadata(&path, machine.open_store),
+        None => node.metadata(machine.open_store),
+    };
+    let directory = set_aside_in.unwrap_or(from);
+    if is_same_path(directory, &own.directory) {
+        return Ok(read(own)?);
+    }
+    let mut found = None;
+    ownership::keep(directory, || {
+        let source = LockedNode::open(&machine.disk, directory)?;
+        if source.node.cluster_id != own.cluster_id {
+            bail!(
+                "{} belongs to cluster {}, and this node to {}: format it with the former id",
+                from.display(),
+                source.node.cluster_id,
+                own.cluster_id
+            );
+        }
+        found = read(&source.node)?;
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+fn is_same_path(one: &Path, other: &Path) -> bool {
+    let resolved = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    resolved(one) == resolved(other)
+}
+
 /// What a rebuild or a restore does to a mirror that is not stopped.
 pub(crate) fn paused_mirror(name: &str) -> String {
     format!("The mirror {name} is paused. Resume it, or stop it with --force if it was stopped after this metadata.")
 }
 
 /// A controller of the configuration that accepts a connection. This node is locked, and so is not among them.
-fn running_controller(config: &ServerConfig) -> Option<(String, u16)> {
+fn running_controller(config: &ServerConfig) -> Option<Address> {
     let founders = config.founders().into_iter().map(|(_, host, port)| (host, port));
     config.controller_addresses.iter().cloned().chain(founders).find(|address| {
         let mut resolved = address.to_socket_addrs().into_iter().flatten();
@@ -249,10 +295,10 @@ fn running_controller(config: &ServerConfig) -> Option<(String, u16)> {
 }
 
 fn join(
-    options: &NodeOptions,
+    options: &JoinOptions,
     config: &ServerConfig,
     node: &StoppedNode,
-    open_store: OpenStore<'_>,
+    machine: &Machine<'_>,
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<()> {
     let is_only_voter = matches!(config.static_voters[..], [(id, ..)] if id == config.node_id.0);
@@ -263,8 +309,19 @@ fn join(
     if recovery.is_interrupted() {
         writeln!(out, "An earlier run was interrupted. Its last steps will be repeated.")?;
     } else {
+        let metadata = node.metadata(machine.open_store);
+        let is_just_rebuilt = matches!(&metadata, Ok(Some(metadata)) if metadata.is_unstarted_rebuild());
+        // A controller that runs may lead a second rebuilt quorum, in whose favour this one is given up.
+        if is_just_rebuilt && !options.discard_rebuild && (machine.running_controller)(config).is_none() {
+            bail!(
+                "the quorum has just been rebuilt on node {}, and no other controller runs, so there is none to join. Nothing \
+                 was changed: start this node. If you keep a quorum that was rebuilt on another node, start that one first, or \
+                 add --discard-rebuild",
+                config.node_id
+            );
+        }
         writeln!(out, "Node {} will give up the metadata in {}:", config.node_id, node.directory.display())?;
-        match node.metadata(open_store) {
+        match metadata {
             Ok(Some(metadata)) => inspect::describe(&metadata, out)?,
             Ok(None) => writeln!(out, "  It has no metadata.")?,
             Err(error) => writeln!(out, "  It cannot be read: {error}")?,
@@ -275,8 +332,8 @@ fn join(
             "Its partitions stay. It sets aside those that the quorum lacks, and records that their leaders lack."
         )?;
     }
-    if terminal.confirm(options)? {
-        let kept = recovery.carry_out(open_store)?;
+    if terminal.confirm(&options.node)? {
+        let kept = recovery.carry_out(machine.open_store)?;
         writeln!(terminal.out, "Done. The former metadata is in {}. Start the node.", kept.display())?;
     }
     Ok(())

@@ -123,7 +123,9 @@ impl OutageWatch {
         }
         let visits = self.voters().into_iter().map(|(id, address)| self.visit(id, address));
         let voters: Vec<_> = join_all(visits).await.into_iter().collect::<Option<_>>()?;
-        diagnose(self.controller.founding(), self.config.roles.controller, &voters).filter(|_| has_outage())
+        diagnose(self.controller.founding(), self.config.roles.controller, &voters)
+            .or_else(|| diagnose_without_metadata(&voters).filter(|_| self.controller.knows_cluster()))
+            .filter(|_| has_outage())
     }
 
     /// The voters, each with its `node.id` if that is known. A broker takes those of its configuration.
@@ -240,6 +242,26 @@ fn diagnose(own: FoundingState, is_controller: bool, voters: &[(String, Presence
     (exists && !voters.is_empty()).then(|| Outage { cause: findings.join(" "), advice: advice.to_owned(), is_outvoted })
 }
 
+/// The outage of a cluster that is known to exist, although neither this node nor a voter that runs has its metadata.
+fn diagnose_without_metadata(voters: &[(String, Presence)]) -> Option<Outage> {
+    let mut findings = vec!["No controller that runs has the metadata of this cluster.".to_owned()];
+    for (name, presence) in voters {
+        if let Presence::Missing(reason) = presence {
+            findings.push(format!("{name} is missing ({reason})."));
+        }
+    }
+    let is_any_missing = findings.len() > 1;
+    let first_step = if is_any_missing {
+        "Start the missing controllers if one of them has the metadata, as after a rebuild. Otherwise, stop all nodes"
+    } else {
+        "Waiting does not help. Stop all nodes"
+    };
+    let advice = format!(
+        "{first_step}, and run `dohle recover inspect` for each. It also finds metadata that `dohle recover join` has set aside."
+    );
+    (!voters.is_empty()).then(|| Outage { cause: findings.join(" "), advice, is_outvoted: false })
+}
+
 #[cfg(test)]
 mod tests {
     use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
@@ -278,6 +300,19 @@ mod tests {
     fn new_disks_report_the_outage_beside_a_survivor_of_an_earlier_release() {
         let voters = [FoundingState::Empty, FoundingState::Empty, FoundingState::Untold].map(Some);
         assert!(outage(FoundingState::Empty, true, voters).unwrap().advice.starts_with("Waiting does not help"));
+    }
+
+    #[test]
+    fn controllers_that_have_all_joined_wait_only_for_a_missing_one() {
+        let voter = |id: u8, presence| (format!("Controller {id}"), presence);
+        let empty = || Presence::Running(FoundingState::Empty);
+        let all_joined = diagnose_without_metadata(&[voter(1, empty()), voter(2, empty())]).unwrap();
+        assert_eq!(all_joined.cause, "No controller that runs has the metadata of this cluster.");
+        assert!(all_joined.advice.starts_with("Waiting does not help"));
+        let missing = Presence::Missing("refused".to_owned());
+        let one_missing = diagnose_without_metadata(&[voter(1, empty()), voter(2, missing)]).unwrap();
+        assert!(one_missing.cause.ends_with("Controller 2 is missing (refused)."));
+        assert!(one_missing.advice.starts_with("Start the missing controllers"));
     }
 
     #[test]

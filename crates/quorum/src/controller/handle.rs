@@ -330,6 +330,13 @@ impl ControllerHandle {
         self.publications.founding()
     }
 
+    /// Whether this node is a controller that knows of its cluster even without metadata: from its partitions, from
+    /// metadata that was set aside, or from another controller.
+    #[must_use]
+    pub fn knows_cluster(&self) -> bool {
+        matches!(&self.location, ControllerLocation::Local { metrics, .. } if metrics.foundings.knows_cluster())
+    }
+
     /// Whether this node is the active controller, or gets its metadata from it.
     #[must_use]
     pub fn has_controller(&self) -> bool {

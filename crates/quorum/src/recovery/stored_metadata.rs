@@ -1,9 +1,10 @@
 //! Reads the metadata of a stopped node, from wherever it has the most.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dohle_config::ServerConfig;
+use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, features};
 use dohle_seams::Disk;
 
@@ -12,7 +13,8 @@ use crate::consensus::moved_voters::{Address, MovedVoters};
 use crate::consensus::replica::StaticVoters;
 use crate::consensus::types::has_recorded_directories;
 use crate::error::QuorumError;
-use crate::store::folder::{METADATA_FOLDER, Owner, has_metadata_log, owner};
+use crate::following::subscription::MetadataProvenance;
+use crate::store::folder::{METADATA_FOLDER, Owner, STORE_FOLDER, has_metadata_log, list, owner, recovery_number};
 use crate::store::metadata_copy::BrokerFiles;
 use crate::store::own_log::{Opener, OwnLog, Prefix};
 use crate::store::snapshot;
@@ -66,6 +68,23 @@ impl StoredMetadata {
         }
     }
 
+    fn of_copy((image, point): (Image, MetadataProvenance)) -> Self {
+        Self {
+            origin: MetadataOrigin::BrokerCopy,
+            image: Arc::new(image),
+            epoch: point.epoch,
+            decided_at_ms: point.decided_at_ms,
+            voters: Vec::new(),
+        }
+    }
+
+    /// Whether this is the result of a rebuild whose quorum has never run, so that no other node can have it.
+    #[must_use]
+    pub fn is_unstarted_rebuild(&self) -> bool {
+        let rebuild = self.image.founding().and_then(Founding::rebuild);
+        rebuild.is_some_and(|rebuild| rebuild.offset == self.image.metadata_offset())
+    }
+
     /// A greater value is later metadata.
     #[must_use]
     pub fn position(&self) -> (i64, i64) {
@@ -88,15 +107,8 @@ impl StoppedNode {
     /// # Errors
     /// If there is metadata, and none of it can be read.
     pub fn metadata(&self, open_store: Opener<'_>) -> Result<Option<StoredMetadata>, RecoveryError> {
-        let copy = self.broker_files().read_copy().map_err(RecoveryError::storage(&self.directory)).map(|copy| {
-            copy.map(|(image, point)| StoredMetadata {
-                origin: MetadataOrigin::BrokerCopy,
-                image: Arc::new(image),
-                epoch: point.epoch,
-                decided_at_ms: point.decided_at_ms,
-                voters: Vec::new(),
-            })
-        });
+        let copy = self.broker_files().read_copy().map_err(RecoveryError::storage(&self.directory));
+        let copy = copy.map(|copy| copy.map(StoredMetadata::of_copy));
         // A node that has changed its roles may have both.
         match (self.of_controller(open_store).map(|found| found.filter(|it| !it.image.is_empty())), copy) {
             (Ok(Some(log)), Ok(Some(copy))) => Ok(Some(if copy.position() > log.position() { copy } else { log })),
@@ -107,17 +119,76 @@ impl StoppedNode {
         }
     }
 
+    /// The folders of a controller and the copies of a broker that recoveries have set aside, each kind from the
+    /// oldest on. Some may hold no metadata.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub fn set_aside_paths(&self) -> Result<Vec<PathBuf>, RecoveryError> {
+        let mut paths = Vec::new();
+        for folder in [self.folder(), self.directory.clone()] {
+            let mut entries = list(&*self.disk, &folder).map_err(RecoveryError::storage(&folder))?;
+            entries.retain(|entry| recovery_number(&entry.name).is_some());
+            entries.sort_by_key(|entry| recovery_number(&entry.name));
+            paths.extend(entries.iter().map(|entry| folder.join(&entry.name)));
+        }
+        Ok(paths)
+    }
+
+    /// The directory of the node that has `path` among its [`set_aside_paths`](Self::set_aside_paths). `None` if the
+    /// path has no such name.
+    #[must_use]
+    pub fn directory_of_set_aside(path: &Path) -> Option<&Path> {
+        recovery_number(path.file_name()?.to_str()?)?;
+        let parent = path.parent()?;
+        if parent.ends_with(METADATA_FOLDER) { parent.parent() } else { Some(parent) }
+    }
+
+    /// Like [`metadata`](Self::metadata), for one of the [`set_aside_paths`](Self::set_aside_paths).
+    ///
+    /// # Errors
+    /// If there is metadata, and it cannot be read.
+    pub fn set_aside_metadata(
+        &self,
+        path: &Path,
+        open_store: Opener<'_>,
+    ) -> Result<Option<StoredMetadata>, RecoveryError> {
+        let facts = self.disk.facts(path).map_err(RecoveryError::storage(path))?;
+        if facts.is_none_or(|facts| !facts.is_directory) {
+            let copy = self.broker_files().read_copy_at(path).map_err(RecoveryError::storage(&self.directory))?;
+            return Ok(copy.map(StoredMetadata::of_copy));
+        }
+        let store = list(&*self.disk, &path.join(STORE_FOLDER)).map_err(RecoveryError::storage(path))?;
+        let found = if store.is_empty() {
+            // A new disk leaves an empty folder.
+            self.of_snapshot(path, QuorumError::StoreMissing { path: path.to_owned() }).ok()
+        } else {
+            self.of_log(path, open_store)?
+        };
+        Ok(found.filter(|found| !found.image.is_empty()))
+    }
+
     fn of_controller(&self, open_store: Opener<'_>) -> Result<Option<StoredMetadata>, QuorumError> {
         let folder = self.folder();
-        let error = match owner(&*self.disk, &self.directory)? {
-            Owner::Dohle => match OwnLog::read_if_any(&self.disk, &folder, open_store) {
-                Ok(log) => return Ok(log.map(|log| StoredMetadata::of(MetadataOrigin::Log, log.end))),
-                Err(error) => error,
-            },
-            Owner::StoreMissing => QuorumError::StoreMissing { path: folder.clone() },
-            _ => return has_metadata_log(&*self.disk, &self.directory).map(|_| None),
-        };
-        let snapshot = snapshot::newest(&self.disk, &folder, true).ok().flatten().and_then(|(meta, file)| {
+        match owner(&*self.disk, &self.directory)? {
+            Owner::Dohle => self.of_log(&folder, open_store),
+            Owner::StoreMissing => {
+                self.of_snapshot(&folder, QuorumError::StoreMissing { path: folder.clone() }).map(Some)
+            }
+            _ => has_metadata_log(&*self.disk, &self.directory).map(|_| None),
+        }
+    }
+
+    fn of_log(&self, folder: &Path, open_store: Opener<'_>) -> Result<Option<StoredMetadata>, QuorumError> {
+        match OwnLog::read_if_any(&self.disk, folder, open_store) {
+            Ok(log) => Ok(log.map(|log| StoredMetadata::of(MetadataOrigin::Log, log.end))),
+            Err(error) => self.of_snapshot(folder, error).map(Some),
+        }
+    }
+
+    /// Reads the snapshot in a folder whose log has failed with `error`, which is returned if there is none.
+    fn of_snapshot(&self, folder: &Path, error: QuorumError) -> Result<StoredMetadata, QuorumError> {
+        let snapshot = snapshot::newest(&self.disk, folder, true).ok().flatten().and_then(|(meta, file)| {
             let last = meta.last_log_id?;
             Some(Prefix { contents: file.read(&last).ok()?, last })
         });
@@ -125,7 +196,7 @@ impl StoppedNode {
             QuorumError::StoreMissing { .. } => "it is missing".to_owned(),
             other => other.to_string(),
         };
-        snapshot.map(|snapshot| Some(StoredMetadata::of(MetadataOrigin::Snapshot(reason), snapshot))).ok_or(error)
+        snapshot.map(|snapshot| StoredMetadata::of(MetadataOrigin::Snapshot(reason), snapshot)).ok_or(error)
     }
 
     /// Compares new addresses of voters with those in the metadata log. Returns each voter's `node.id`, its recorded

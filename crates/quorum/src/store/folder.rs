@@ -129,8 +129,12 @@ pub(crate) fn remove_folder(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 /// The highest number of the entries in a folder that `dohle recover` has kept. 0 if there are none.
 pub(crate) fn last_recovery(disk: &dyn Disk, folder: &Path) -> io::Result<u32> {
-    let number = |entry: &DirectoryEntry| entry.name.rsplit_once(BEFORE_RECOVERY)?.1.parse().ok();
-    Ok(list(disk, folder)?.iter().filter_map(number).max().unwrap_or(0))
+    Ok(list(disk, folder)?.iter().filter_map(|entry| recovery_number(&entry.name)).max().unwrap_or(0))
+}
+
+/// The number in the name of a file or a folder that `dohle recover` has kept. `None` for any other name.
+pub(crate) fn recovery_number(name: &str) -> Option<u32> {
+    name.rsplit_once(BEFORE_RECOVERY)?.1.parse().ok()
 }
 
 #[cfg(test)]

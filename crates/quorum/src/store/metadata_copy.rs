@@ -52,10 +52,14 @@ impl BrokerFiles {
     }
 
     pub(crate) fn read_copy(&self) -> io::Result<Option<(Image, MetadataProvenance)>> {
-        let path = self.directory.join(COPY_FILE);
-        let Some((point, records)) = self.read_verified(&path)? else { return Ok(None) };
+        self.read_copy_at(&self.directory.join(COPY_FILE))
+    }
+
+    /// Like [`read_copy`](Self::read_copy), for one that may have been set aside.
+    pub(crate) fn read_copy_at(&self, path: &Path) -> io::Result<Option<(Image, MetadataProvenance)>> {
+        let Some((point, records)) = self.read_verified(path)? else { return Ok(None) };
         let image = Image::from_records(point.offset, &codec::decode_records(&records)?);
-        let image = image.map_err(|error| damaged(&path, &error.to_string()))?;
+        let image = image.map_err(|error| damaged(path, &error.to_string()))?;
         Ok(Some((image, point)))
     }
 

@@ -23,6 +23,7 @@ use super::{CLUSTER_ID, Machine, copy_of, create_topic, join, simulate};
 use crate::store::metadata_copy::BrokerFiles;
 use crate::{
     ControllerCall, ControllerHandle, ControllerLink, ControllerResponse, MetadataFeed, MetadataFollower, QuorumError,
+    StoppedNode,
 };
 
 /// A link without a network. It can be cut.
@@ -348,6 +349,11 @@ fn broker_whose_copy_is_ahead_of_the_controller_does_not_start_until_it_joins() 
             assert!(copy.topic("lost").is_some());
 
             files_of(&broker).set_aside().unwrap();
+            let BrokerFiles { disk, directory, cluster_id } = files_of(&broker);
+            let stopped = StoppedNode { disk, directory, cluster_id };
+            let kept = &stopped.set_aside_paths().unwrap()[0];
+            assert_eq!(StoppedNode::directory_of_set_aside(kept), Some(&*stopped.directory));
+            assert_eq!(*stopped.set_aside_metadata(kept, &broker.opener()).unwrap().unwrap().image, copy);
             cluster.caught_up(&cluster.broker(&broker)).await;
         });
     }

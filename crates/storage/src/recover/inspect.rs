@@ -1,16 +1,16 @@
 //! `dohle recover inspect`: compares the metadata of stopped nodes.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use chrono::DateTime;
 use dohle_quorum::{MetadataOrigin, StoredMetadata};
 
-use super::LockedNode;
-use crate::{OpenStore, ownership};
+use super::{LockedNode, Machine};
+use crate::ownership;
 
-/// The metadata in one folder.
+/// The metadata in one folder, or in a broker's copy that was set aside.
 struct Found {
     folder: PathBuf,
     node_id: i32,
@@ -29,31 +29,75 @@ impl Found {
     }
 }
 
+/// What all folders have.
+#[derive(Default)]
+struct Findings {
+    /// The metadata that the nodes would start with.
+    current: Vec<Found>,
+    /// What earlier recoveries have set aside. It was given up on purpose or by mistake, so it is only offered.
+    set_aside: Vec<Found>,
+}
+
+impl Findings {
+    /// Describes the metadata of one node, and adds it.
+    ///
+    /// # Errors
+    /// If its current metadata cannot be read.
+    fn read(&mut self, folder: &Path, machine: &Machine<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+        let LockedNode { directory, node } = &LockedNode::open(&machine.disk, folder)?;
+        let node_id = directory.meta().node_id;
+        let found = |folder, metadata| Found { folder, node_id, cluster_id: node.cluster_id.clone(), metadata };
+        writeln!(out, "{}: node {node_id} of cluster {}", folder.display(), node.cluster_id)?;
+        let current = node.metadata(machine.open_store);
+        match &current {
+            Ok(Some(metadata)) => describe(metadata, out)?,
+            Ok(None) => writeln!(out, "  It has no metadata.")?,
+            // It is reported last, because what was set aside matters all the more.
+            Err(_) => {}
+        }
+        for path in node.set_aside_paths()? {
+            match node.set_aside_metadata(&path, machine.open_store) {
+                Ok(Some(metadata)) => {
+                    writeln!(out, "{}: set aside by a recovery", path.display())?;
+                    describe(&metadata, out)?;
+                    self.set_aside.push(found(path, metadata));
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    writeln!(out, "{}: set aside by a recovery, and cannot be read: {error}", path.display())?
+                }
+            }
+        }
+        self.current.extend(current?.map(|metadata| found(folder.to_owned(), metadata)));
+        Ok(())
+    }
+
+    /// What was set aside, and is not superseded by anything else.
+    fn latest_set_aside(&self) -> Vec<&Found> {
+        let all = || self.current.iter().chain(&self.set_aside);
+        self.set_aside.iter().filter(|it| !all().any(|other| other.supersedes(it))).collect()
+    }
+}
+
 /// Describes each folder, and names the one with the latest metadata.
 ///
 /// # Errors
 /// If a folder cannot be read, or none has metadata. The others have been described by then.
-pub(super) fn inspect(folders: &[PathBuf], open_store: OpenStore<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let (mut found, mut unread) = (Vec::new(), 0);
+pub(super) fn inspect(folders: &[PathBuf], machine: &Machine<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+    let mut findings = Findings::default();
+    let mut unread = 0;
     for folder in folders {
-        let read = ownership::keep(folder, || {
-            let locked = LockedNode::open(folder)?;
-            let (node_id, cluster_id) = (locked.directory.meta().node_id, locked.node.cluster_id.clone());
-            let metadata = locked.node.metadata(open_store)?;
-            writeln!(out, "{}: node {node_id} of cluster {cluster_id}", folder.display())?;
-            let Some(metadata) = metadata else { return Ok(writeln!(out, "  It has no metadata.")?) };
-            describe(&metadata, out)?;
-            found.push(Found { folder: folder.clone(), node_id, cluster_id, metadata });
-            Ok(())
-        });
-        if let Err(error) = read {
+        if let Err(error) = ownership::keep(folder, || findings.read(folder, machine, out)) {
             writeln!(out, "{} cannot be read: {error:#}", folder.display())?;
             unread += 1;
         }
     }
+    let found = &findings.current;
+    let set_aside = findings.latest_set_aside();
     let latest: Vec<_> = found.iter().filter(|it| !found.iter().any(|other| other.supersedes(it))).collect();
     writeln!(out)?;
     match latest[..] {
+        [] if !set_aside.is_empty() => writeln!(out, "None of these nodes has metadata in use.")?,
         [] => {
             bail!("none of these folders has metadata that can be read: inspect the other controllers and the brokers")
         }
@@ -72,6 +116,15 @@ pub(super) fn inspect(folders: &[PathBuf], open_store: OpenStore<'_>, out: &mut 
             for Found { folder, node_id, metadata, .. } in latest {
                 writeln!(out, "  {}: node {node_id} (topics: {})", folder.display(), metadata.image.topic_count())?;
             }
+        }
+    }
+    if !set_aside.is_empty() {
+        writeln!(
+            out,
+            "Metadata was set aside that may be the latest. If that was a mistake, run one of these for a stopped controller:"
+        )?;
+        for Found { folder, .. } in set_aside {
+            writeln!(out, "  dohle recover rebuild --config FILE --from {}", folder.display())?;
         }
     }
     if unread > 0 {

@@ -12,7 +12,7 @@ pub enum RecoverCommand {
     /// Make a stopped controller the only voter of a new quorum, from its own metadata or from another node's
     Rebuild(RebuildOptions),
     /// Set the metadata of a stopped node aside, so that it joins the quorum that runs
-    Join(NodeOptions),
+    Join(JoinOptions),
     /// Tell a stopped controller the new addresses of the voters
     Addresses(AddressOptions),
 }
@@ -31,7 +31,7 @@ pub struct InspectOptions {
 
 /// The options of a command that changes a node.
 #[derive(Debug, Args)]
-pub struct NodeOptions {
+pub(super) struct NodeOptions {
     /// Configuration file of the node
     #[arg(long, short, value_name = "FILE")]
     pub(super) config: PathBuf,
@@ -51,13 +51,25 @@ pub struct RebuildOptions {
     #[command(flatten)]
     pub(super) node: NodeOptions,
 
-    /// Take the metadata from the metadata.log.dir of another stopped node, such as a broker, or from a copy of it
+    /// Take the metadata from the metadata.log.dir of another stopped node, such as a broker, or from a copy of it;
+    /// or from a path that `dohle recover inspect` names as set aside
     #[arg(long, value_name = "FOLDER")]
     pub(super) from: Option<PathBuf>,
 
     /// Go on although other controllers accept connections, because you know that they have no metadata
     #[arg(long)]
     pub(super) ignore_running: bool,
+}
+
+/// The options of `dohle recover join`.
+#[derive(Debug, Args)]
+pub struct JoinOptions {
+    #[command(flatten)]
+    pub(super) node: NodeOptions,
+
+    /// Go on although the quorum has just been rebuilt on this node, because you keep one that was rebuilt on another
+    #[arg(long)]
+    pub(super) discard_rebuild: bool,
 }
 
 /// The options of `dohle recover addresses`.

@@ -16,39 +16,19 @@ use dohle_protocol::Writer;
 use dohle_protocol::records::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
 };
-use dohle_quorum::{FileStore, MetadataLogStore, StoppedNode};
-use dohle_seams::Offload;
+use dohle_quorum::StoppedNode;
 use dohle_seams::simulated::{SimulatedDisk, world};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
 use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Store, TieringError};
 
 use super::*;
 use crate::Terminal;
-use crate::fixtures::{all_files, config};
+use crate::fixtures::{all_files, config, opener};
 
 const ORDERS: TopicId = TopicId(Uuid([1; 16]));
 const STORED_EPOCH: LeaderEpoch = LeaderEpoch(500_000_000);
 /// The version, the CRC-32C and the length of a snapshot without producers.
 const SNAPSHOT: &[u8] = &[0, 1, 0x48, 0x67, 0x4b, 0xc7, 0, 0, 0, 0];
-
-#[derive(Debug)]
-struct AtOnce;
-
-impl Offload for AtOnce {
-    fn spawn(&self, work: Box<dyn FnOnce() + Send>) {
-        work();
-    }
-
-    fn pool(&self, _: &'static str, _: usize) -> Arc<dyn Offload> {
-        Arc::new(Self)
-    }
-
-    fn pause(&self, _: Duration) {}
-}
-
-fn opener(disk: &SimulatedDisk) -> impl Fn(&Path) -> std::io::Result<Arc<dyn MetadataLogStore>> {
-    move |folder| Ok(Arc::new(FileStore::open(disk, Arc::new(AtOnce), folder)?))
-}
 
 fn former_image() -> Image {
     let version = FeatureLevelRecord { name: METADATA_VERSION.to_owned(), feature_level: 25 };
