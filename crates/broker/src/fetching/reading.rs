@@ -399,8 +399,11 @@ impl FetchOperation {
         };
         let offset = Offset(position.offset);
         if let Some(last_fetched) = last_fetched {
+            // Such records are from another quorum, whose node has joined this one. The follower sets them aside.
+            let has_foreign_epoch = self.limits.follower.is_some() && known_epoch.is_some() && last_fetched > current;
             let (epoch, epoch_end) = match known_epoch_end {
                 Some(known) if offset >= log_start_offset => known,
+                None if has_foreign_epoch && offset >= log_start_offset => (current, end),
                 // It is unknown where the two logs diverge.
                 _ => return Err(out_of_range(offset, log_start_offset, end)),
             };

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::controllers::members;
 use crate::logs;
-use crate::recovery::{inspect, paths, rebuild, rebuild_quorum, write_back};
+use crate::recovery::{inspect, join, paths, rebuild, rebuild_quorum, write_back};
 use crate::slow_disks::Pace;
 use crate::world::{Cluster, connect};
 
@@ -391,6 +391,34 @@ fn second_rebuild_is_reported_and_the_copy_of_a_broker_is_kept() {
     assert!(log.contains("This cluster has a second quorum"), "{log}");
     assert!(ask(&mut cluster, 4, DescribeQuorumOutageRequest::default()).cause.unwrap().contains("a second quorum"));
     assert_eq!(cluster.disk(4).read_to_end(Path::new("/data/metadata-copy.before-recovery-1")).unwrap(), copy);
+}
+
+#[test]
+fn loser_of_two_rebuilds_sets_its_records_aside_whichever_has_the_later_epoch() {
+    for (kept, loser) in [(1, 2), (2, 1)] {
+        let mut cluster = Cluster::with_controllers(5, 3, 3, "min.insync.replicas=1\n");
+        cluster.start(&CONTROLLERS);
+        create(&mut cluster, 1, "orders", 3);
+        produce(&mut cluster, 1, "orders", "shared");
+        CONTROLLERS.into_iter().for_each(|id| cluster.kill(id));
+        let mut written = BTreeMap::new();
+        for id in [kept, loser] {
+            rebuild(cluster.disk(id), &cluster.config(id), cluster.disk(id), Uuid([id; 16])).unwrap();
+            cluster.start(&[id]);
+            eventually(&mut cluster, "the node leads all partitions", |cluster| {
+                ask(cluster, id, ElectLeadersRequest { election_type: 1, topic_partitions: None, timeout_ms: 30_000 });
+                leaders(cluster, id).values().all(|leader| *leader == i32::from(id))
+            });
+            written.insert(id, BTreeSet::from_iter(produce(&mut cluster, id, "orders", &format!("at {id}"))));
+        }
+        cluster.kill(loser);
+        join(cluster.disk(loser), &cluster.config(loser)).unwrap();
+        cluster.start(&[loser]);
+        eventually(&mut cluster, "the replicas are equal", |cluster| {
+            stored(cluster.disk(loser), |folder| !folder.ends_with("-stray")).is_superset(&written[&kept])
+        });
+        assert_eq!(set_aside(&cluster), written[&loser]);
+    }
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub(crate) fn rebuild(
     recovery.carry_out(&opener(disk))
 }
 
-fn join(disk: &Arc<SimulatedDisk>, config: &ServerConfig) -> Result<PathBuf, RecoveryError> {
+pub(crate) fn join(disk: &Arc<SimulatedDisk>, config: &ServerConfig) -> Result<PathBuf, RecoveryError> {
     Recovery::join(&stopped(disk), config)?.carry_out(&opener(disk))
 }
 
