@@ -71,8 +71,8 @@ impl HistoryCheck {
         }
         self.raft.runtime_config().elect(false);
         let reason = format!(
-            "this node has committed metadata that the active controller {} lacks: they differ at offset {} or before. A \
-             majority of the controllers was probably restored from an older backup. {KEEP_OR_GIVE_UP}",
+            "this node has committed metadata that the active controller {} lacks: they differ at offset {} or \
+             before. Controllers were probably restored from an older backup. {KEEP_OR_GIVE_UP}",
             leader.leader_id.voted_for.id, contradiction.offset
         );
         tracing::error!(reason, "the metadata quorum has stopped");

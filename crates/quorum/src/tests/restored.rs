@@ -8,6 +8,7 @@ use dohle_model::{BrokerId, DirectoryId, Uuid};
 use dohle_protocol::messages::{ConsensusRequest, ConsensusResponse};
 use dohle_seams::Disk;
 use dohle_seams::simulated::{SeededRandomness, SimulatedDisk};
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::time::{sleep, timeout};
@@ -309,6 +310,26 @@ fn controller_stops_with_its_metadata_if_a_restored_majority_leads() {
                 intact.shutdown().await;
                 assert_eq!(stored(&machines[2]), before, "seed {seed}");
             }
+        });
+    }
+}
+
+/// The intact controller has the higher term, so either side may lead after the next election.
+#[test]
+fn one_side_stops_if_a_restored_majority_has_a_lower_term() {
+    for seed in 0..30 {
+        simulate(seed, async {
+            let mut machines = majority_restored(seed, 2 + seed % 3, 1 + seed).await;
+            let mut quorums = start_all(&mut machines[..2]).await;
+            for number in 0..=seed % 7 * 5 {
+                create(quorums[leader(&quorums).await].as_ref(), &format!("new-{number}")).await;
+            }
+            quorums.push(Some(start(&mut machines[2]).await));
+            sleep(Duration::from_secs(10)).await;
+            let running = quorums.iter().flatten().filter(|quorum| quorum.failed().now_or_never().is_none());
+            let images: Vec<_> = running.map(|quorum| quorum.controller().image()).collect();
+            assert!(matches!(images.len(), 1 | 2), "seed {seed}: {} controllers run", images.len());
+            assert_eq!(images.first(), images.last(), "seed {seed}");
         });
     }
 }
