@@ -75,6 +75,7 @@ pub(crate) fn load(
         has_start_file: false,
         synced: if options.has_current_segments { segment_checkpoint::read(folder)? } else { Vec::new() },
         emptied: Vec::new(),
+        known_holes_end: stored_damage.holes().map(|hole| hole.offsets.end).max().unwrap_or(Offset(0)),
         damage: stored_damage.clone(),
     };
     loading.tidy()?;
@@ -162,6 +163,8 @@ struct LogLoader<'a> {
     synced: Vec<SyncedSegment>,
     /// The empty segments that stand for missing ones.
     emptied: Vec<Offset>,
+    /// The end of the last hole that an earlier run has found.
+    known_holes_end: Offset,
     damage: KnownDamage,
 }
 

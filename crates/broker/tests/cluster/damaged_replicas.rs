@@ -94,7 +94,7 @@ fn damaged_leader_yields_until_it_is_repaired() {
         site.start(2).await;
         fill(site, &[]).await;
         site.wound_at(2, EVENTS, 1, FLIP);
-        site.check_now(2, TOPIC).await;
+        site.begin_check(2, TOPIC).await;
         wait_for(async || leader(site).await, |leader| *leader == 3).await;
         site.wait_until_in_sync(EVENTS).await;
         site.elect(PREFERRED).await;
@@ -128,10 +128,9 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
         fill(site, &[]).await;
         site.stop(4).await;
         site.wound_at(4, EVENTS, 4, Wound::LostSegment);
-        for node in [2, 3] {
-            site.wound_at(node, EVENTS, 4, FLIP);
-            site.check_now(node, TOPIC).await;
-        }
+        site.wound_at(2, EVENTS, 4, FLIP);
+        site.wound_at(3, EVENTS, 4, FLIP);
+        site.check_now(2, TOPIC).await;
         let lost = site.wait_for_loss(2).await;
         assert_eq!((lost.start_offset, lost.end_offset, &lost.absent_broker_ids[..]), (4, 5, &[4][..]));
         assert_eq!(site.accept_loss(2, &lost, false).await, Err(ErrorCode::ReplicaNotAvailable));

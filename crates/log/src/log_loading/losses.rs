@@ -23,9 +23,10 @@ impl LogLoader<'_> {
         Some(self.synced[at])
     }
 
-    /// The offset below which all records were once durable.
+    /// The offset below which damage is not taken for the end of the log. A power loss may have taken the evidence of a
+    /// known hole, which must not cost the records behind it.
     pub(super) fn durable_end(&self) -> Offset {
-        self.options.recovery_point.max(self.listed_end())
+        self.options.recovery_point.max(self.listed_end()).max(self.known_holes_end)
     }
 
     fn listed_end(&self) -> Offset {

@@ -99,6 +99,10 @@ fn view(log: &PartitionLog) -> View {
                 offset = offset.plus(1);
                 continue;
             }
+            Err(ReadError::Damaged(offsets)) => {
+                offset = offsets.end;
+                continue;
+            }
             Err(error) => panic!("{error} at {offset}"),
         };
         let mut bytes = bytes_of(&slice);

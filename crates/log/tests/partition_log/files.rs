@@ -30,6 +30,7 @@ fn closed_log_has_kafkas_files() {
             "00000000000000000060.snapshot",
             "leader-epoch-checkpoint",
             "partition.metadata",
+            "segment-checkpoint",
         ]
     );
     assert_eq!(read("leader-epoch-checkpoint"), b"0\n1\n3 0\n");

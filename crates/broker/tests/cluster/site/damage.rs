@@ -86,10 +86,15 @@ impl Site<'_> {
         response
     }
 
-    /// Has a node verify its replicas of a topic, and waits until it has.
-    pub(crate) async fn check_now(&self, node: u8, topic: &str) {
+    /// Has a node verify its replicas of a topic.
+    pub(crate) async fn begin_check(&self, node: u8, topic: &str) {
         let request = CheckReplicasRequest { topic_name: topic.to_owned(), partition_index: -1 };
         until(async || succeeded(self.call(node, 0, &request).await?.error_code)).await;
+    }
+
+    /// Also waits until it has.
+    pub(crate) async fn check_now(&self, node: u8, topic: &str) {
+        self.begin_check(node, topic).await;
         wait_for(async || self.damage_of(node).await, |it| it.pending_checks == 0).await;
     }
 
