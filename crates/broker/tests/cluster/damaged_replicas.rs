@@ -98,8 +98,9 @@ fn damaged_leader_yields_until_it_is_repaired() {
         wait_for(async || leader(site).await, |leader| *leader == 3).await;
         site.wait_until_in_sync(EVENTS).await;
         site.elect(PREFERRED).await;
+        assert_eq!(leader(site).await, 3);
+        assert_eq!(site.read(EVENTS).await.values(), VALUES);
         assert_eq!(site.damage_of(2).await.damage.len(), 1, "the repair is slow");
-        assert_eq!(site.read_from(EVENTS, 0).await.unwrap().values(), VALUES);
         assert_whole(site, &VALUES).await;
         site.make_leader(EVENTS, 2, PREFERRED).await;
     });

@@ -13,7 +13,7 @@ use tokio::time::{Instant, advance};
 
 use super::leadership::follow;
 use super::manager::{FOLDERS, Metadata, new_world, start, topic};
-use super::{Fixture, append, end, fixture};
+use super::{Fixture, append, end, fixture, lead};
 use crate::following::{FetchedRecords, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
 use crate::removal::truncated_records::TruncatedRetention;
@@ -101,6 +101,7 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
         fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
         truncate(&fixture, 3);
         advance(Duration::from_secs(1)).await;
+        lead(&fixture.partition, &[1], &[1], 2);
         fixture.partition.apply_retention();
         let retention = TruncatedRetention { time_ms, size_bytes: None };
         fixture.directory.delete_truncated(&fixture.environment, retention, missing_bytes);
@@ -113,6 +114,7 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
     let fixture = ten_records().await;
     fixture.directory.truncated().note_rebuild(LeaderEpoch(1));
     truncate(&fixture, 3);
+    lead(&fixture.partition, &[1], &[1], 2);
     fixture.partition.apply_retention();
     for (capacity_percent, first) in [(120, 0), (105, 3), (105, 3)] {
         fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() * capacity_percent / 100));
