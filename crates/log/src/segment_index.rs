@@ -217,9 +217,8 @@ impl SegmentIndex {
         Ok((before.map_or(0, |(_, position)| position), behind.map(|(_, position)| position)))
     }
 
-    /// Returns the last offset of the first indexed batch at or after `position`, or `None` if there is none. All
-    /// batches before `position` have lower offsets.
-    pub(crate) fn offset_behind(&self, position: u64, waiting: Waiting) -> io::Result<Option<u32>> {
+    /// Returns the entry of the first indexed batch at or after `position`, or `None` if there is none.
+    pub(crate) fn entry_behind(&self, position: u64, waiting: Waiting) -> io::Result<Option<OffsetEntry>> {
         let is_before = |(_, at): &OffsetEntry| u64::from(*at) < position;
         let behind = match &self.entries {
             Entries::Memory { offsets, .. } => offsets.get(offsets.partition_point(is_before)).copied(),
@@ -229,7 +228,7 @@ impl SegmentIndex {
                 around(&*file, waiting, *offset_count, offset_entry, is_before)?.1
             }
         };
-        Ok(behind.map(|(offset, _)| offset))
+        Ok(behind.filter(|entry| !is_before(entry)))
     }
 
     /// Returns the position from which to search for the first batch with a timestamp of at least `timestamp`, and the

@@ -272,7 +272,11 @@ impl Segment {
 
     /// Returns an offset that is above those of all records before `position` in the file. It may be slightly too high.
     pub(crate) fn offset_behind(&self, position: u64, waiting: Waiting) -> io::Result<Offset> {
-        let indexed = self.inner.read().index.offset_behind(position, waiting)?;
-        Ok(indexed.map_or(self.next_offset(), |relative| self.base_offset.plus(i64::from(relative))))
+        let entry = self.inner.read().index.entry_behind(position, waiting)?;
+        let Some((relative, behind)) = entry else { return Ok(self.next_offset()) };
+        // The index has no checksum, and an offset that is too low would reveal aborted records.
+        let offset = self.base_offset.plus(i64::from(relative));
+        let is_confirmed = self.batch_at(behind.into(), waiting)?.is_some_and(|batch| batch.last_offset <= offset);
+        Ok(if is_confirmed { offset } else { self.next_offset() })
     }
 }

@@ -37,6 +37,8 @@ pub(crate) struct SegmentScan {
     epochs: Vec<(LeaderEpoch, Offset)>,
     /// Whether the last intact batch had another epoch than these, which then may be what is damaged.
     doubts_epochs: bool,
+    /// The epoch of the last intact batch.
+    last_epoch: Option<i32>,
 }
 
 impl SegmentScan {
@@ -51,6 +53,7 @@ impl SegmentScan {
             end_offset: offsets.end,
             epochs: Vec::new(),
             doubts_epochs: false,
+            last_epoch: None,
         }
     }
 
@@ -99,6 +102,7 @@ impl SegmentScan {
     /// Moves past an intact batch.
     pub(crate) fn advance(&mut self, header: &BatchHeader) {
         self.doubts_epochs = self.differs_in_epoch(header);
+        self.last_epoch = Some(header.partition_leader_epoch);
         self.next_offset = Offset(header.last_offset() + 1);
         self.walk.advance(header);
     }
@@ -133,12 +137,22 @@ impl SegmentScan {
         Ok(earliest_last_offset < following && following <= header.last_offset())
     }
 
-    /// Whether a batch has another epoch than the log says, while its neighbours do not.
+    /// Whether a batch has another epoch than the log says, while its neighbours do not. The list of epochs has no
+    /// checksum either, so a batch whose epoch is in order with theirs is intact.
     fn has_damaged_epoch(&mut self, header: &BatchHeader) -> io::Result<bool> {
         if self.doubts_epochs || !self.differs_in_epoch(header) {
             return Ok(false);
         }
-        Ok(self.header_after(header)?.is_none_or(|next| !self.differs_in_epoch(&next)))
+        let next = self.header_after(header)?;
+        if next.is_some_and(|next| self.differs_in_epoch(&next)) {
+            return Ok(false);
+        }
+        // At the ends of a segment, the neighbouring entries of the list stand for the neighbours.
+        let begun = self.epochs.partition_point(|(_, start)| start.0 <= header.base_offset);
+        let listed = |at: usize| self.epochs[at.min(self.epochs.len() - 1)].0.0;
+        let lowest = self.last_epoch.unwrap_or_else(|| listed(begun.saturating_sub(2)));
+        let highest = next.map_or_else(|| listed(begun), |next| next.partition_leader_epoch);
+        Ok(!(lowest..=highest).contains(&header.partition_leader_epoch))
     }
 
     fn differs_in_epoch(&self, header: &BatchHeader) -> bool {

@@ -141,6 +141,24 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
 }
 
 #[test]
+fn damaged_start_of_a_leader_epoch_condemns_no_batch() {
+    for start in [24, 27, 33, 36, 39] {
+        let disk = disk(1);
+        let mut log = open(&disk);
+        for batch in 0..20 {
+            let epoch = LeaderEpoch(if batch < 10 { 1 } else { 2 });
+            log.append_as_leader(&[&Sent::plain(3, 70).batch(batch)], epoch, NOW).remove(0).unwrap();
+        }
+        log.close().unwrap();
+        disk.replace_file(&path("leader-epoch-checkpoint"), format!("0\n2\n1 0\n2 {start}\n").as_bytes()).unwrap();
+        let options = OpenOptions { clean_shutdown: true, recovery_point: Offset(60), ..options(&disk, config()) };
+        let mut log = PartitionLog::open(options).unwrap();
+        check(&mut log);
+        assert_eq!(damage(&log), [], "epoch 2 begins at {start} instead of 30");
+    }
+}
+
+#[test]
 fn start_notices_each_missing_or_shortened_segment_and_remembers_it() {
     let (disk, healthy) = filled();
     let segments = segment_names(&disk);
@@ -275,4 +293,32 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
     assert_eq!(aborted(&log), None);
     repair(&disk, &mut log, &healthy).unwrap();
     assert_eq!((aborted(&log), log.producers()), (Some(vec![0]), healthy.producers()));
+}
+
+#[test]
+fn flipped_bit_in_the_offset_index_reveals_no_aborted_record() {
+    let disk = disk(1);
+    let config = TopicConfig { index_interval_bytes: 1, ..config() };
+    let mut log = PartitionLog::open(options(&disk, config)).unwrap();
+    for sequence in 0..4 {
+        let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
+        batch.record(NOW, None, Some(b"value"), &[]);
+        let marker = TransactionMarker { is_commit: false, coordinator_epoch: 1 }.encode(7, 0, NOW);
+        for bytes in [batch.build(), marker] {
+            let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
+            log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
+        }
+    }
+    log.roll(NOW).unwrap();
+    let index = path("00000000000000000000.index");
+    let intact = disk.read_to_end(&index).unwrap();
+    assert!(intact.len() >= 48);
+    for bit in 0..intact.len() * 8 {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        disk.replace_file(&index, &bytes).unwrap();
+        let (slice, aborted) = log.reader().read_committed(Offset(0), 400, Offset(8), true, Waiting::ForDisk).unwrap();
+        let transaction_count = batches_of(bytes_of(&slice)).len().div_ceil(2);
+        assert!(aborted.len() >= transaction_count, "bit {bit}");
+    }
 }
