@@ -98,11 +98,17 @@ impl Cluster {
 
     /// Deletes all data of a node that has ended, and formats its disk.
     pub(crate) fn replace_disk(&self, id: i32) -> Result<()> {
+        self.erase_disk(id)?;
+        self.nodes.format(id)
+    }
+
+    /// Deletes all data of a node that has ended.
+    pub(crate) fn erase_disk(&self, id: i32) -> Result<()> {
         for entry in fs::read_dir(self.disk(id))? {
             let path = entry?.path();
             if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }?;
         }
-        self.nodes.format(id)
+        Ok(())
     }
 
     /// Lets the machine of a node fail, or heals it.
@@ -135,6 +141,11 @@ impl Cluster {
             self.certificates().path("trust/ca.pem")
         )
     }
+}
+
+/// Runs a command with all rights, like [`Cluster::tool`], but with these options after its subcommand.
+pub(crate) fn dohle_as_node(nodes: &Nodes, line: &str) -> Result<String> {
+    dohle(&format!("{line} {}", as_node(nodes).join(" ")))
 }
 
 /// Runs the binary under test with the words of `line`, and returns its output.

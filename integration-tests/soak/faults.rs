@@ -33,6 +33,10 @@ pub(crate) enum Kind {
     FullDisk,
     /// A node is killed, and starts with an empty disk.
     LostDisk,
+    /// Segments get a flipped bit, are shortened or are removed, while their node is shut down.
+    Damage,
+    /// A node is killed, and starts from an earlier copy of its disk.
+    OldDisk,
     /// The wall clock of a node jumps ahead or back, and later returns. This needs libfaketime.
     Clock,
     /// A partition of each topic, the internal ones included, moves to other nodes.
@@ -92,6 +96,8 @@ impl Run {
                 self.cluster.replace_disk(mortal)?;
                 self.cluster.start_again(&[mortal])
             }
+            Kind::Damage => self.damage_segments(mortal),
+            Kind::OldDisk => self.restore_old_disk(mortal, seconds),
             Kind::Clock => {
                 let jump = i64::try_from(self.dice.roll(JUMP_MAX / 2..=JUMP_MAX))? * self.dice.pick(&[-1, 1]);
                 self.announce(&format!("node {any} by {jump:+} s for {} s", 3 + seconds));
@@ -121,7 +127,7 @@ impl Run {
     }
 
     /// Lets a fault last for so many seconds.
-    fn last(&mut self, seconds: u64) -> Result<()> {
+    pub(crate) fn last(&mut self, seconds: u64) -> Result<()> {
         self.watch_for(Duration::from_secs(seconds))
     }
 

@@ -9,11 +9,12 @@ use anyhow::{Context, Result};
 use crate::faults::Kind;
 
 /// The errors that a kind of fault causes, until the end of its round.
-const EXPLAINED: [(Kind, &str); 4] = [
+const EXPLAINED: [(Kind, &str); 5] = [
     (Kind::Bucket, "cannot use the bucket"),
     (Kind::Cut, "cannot use the bucket"),
     (Kind::Pause, "cannot use the bucket"),
     (Kind::FullDisk, "No space left on device"),
+    (Kind::Damage, "although they were once synced to the disk"),
 ];
 
 /// Adds lines to the file `NAME.log` in `out`.

@@ -10,6 +10,7 @@ mod clients;
 mod clocks;
 mod cluster;
 mod compacted;
+mod damage;
 mod dice;
 mod faults;
 mod gauges;
@@ -103,7 +104,11 @@ fn equip(wanted: &[Kind], other_build: Option<Program>, page: &mut Page) -> Resu
             _ => None,
         };
         missing.map(skip).transpose()?;
-        let build = (*kind == Kind::Upgrade && other_build.is_none()).then_some("another build, which --from names");
+        let build = match kind {
+            Kind::Upgrade if other_build.is_none() => Some("another build, which --from names"),
+            Kind::Damage if other_build.is_some() => Some("repairs in the build that --from names"),
+            _ => None,
+        };
         match missing.map(|missing| missing.0.as_str()).or(build) {
             Some(missing) => {
                 ensure!(wanted.is_empty(), "the fault {kind} is impossible, missing: {missing}");
