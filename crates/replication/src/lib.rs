@@ -20,7 +20,6 @@ pub use directories::directory_description::{
 };
 pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
 pub use directories::hosted_directory::HostedDirectory;
-pub use directories::reported_directories::ShortenedReplicas;
 pub use directories::spare_space::release_if_needed as release_spare_space;
 pub use following::FollowedLeader;
 pub use following::fetch_session::{FetchSession, PartitionKey};

@@ -37,9 +37,10 @@ fn missing_segment() -> Result<()> {
         let error = observer.records("orders").err().context("the records of the first segment cannot be read")?;
         ensure!(!format!("{error:#}").contains("still missing"), "the consumer received no error: {error:#}");
     }
-    let line = broker.wait_for_log(&["ERROR", "orders-0", &file.display().to_string()])?;
+    broker.wait_for_log(&["ERROR", "orders-0", &file.display().to_string()])?;
+    broker.wait_for_log(&["ERROR", "orders-0", "dohle recover accept-loss"])?;
     let lines = broker.log().into_iter().filter(|line| line.contains("ERROR")).collect::<Vec<_>>();
-    ensure!(lines == [line], "every failure is reported once: {lines:#?}");
+    ensure!(lines.len() == 3, "the failed read, its check and the loss are each reported once: {lines:#?}");
     observer.send_numbered("orders", 0, "later", 10)?;
     Ok(())
 }

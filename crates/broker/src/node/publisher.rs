@@ -90,6 +90,10 @@ impl MetadataPublisher {
             self.lifecycle.directories_cordoned(self.replicas.cordoned_directories());
         }
         self.replica_directories.check(delta.touched.topics());
+        if delta.touched.brokers().next().is_some() {
+            // A replica that has lost the end of its log waits for the other brokers.
+            self.replica_directories.check(self.replicas.hosted_topics());
+        }
         let lacks_leader = |id: &TopicId| {
             let topic = delta.to.topic_by_id(*id);
             topic.is_some_and(|topic| delta.touched.partitions_of(topic).any(|(_, it)| it.leader.is_none()))

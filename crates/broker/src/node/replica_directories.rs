@@ -12,7 +12,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::AssignReplicasToDirsRequest;
 use dohle_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use dohle_quorum::ControllerHandle;
-use dohle_replication::{ReplicaManager, ShortenedReplicas};
+use dohle_replication::ReplicaManager;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -84,18 +84,23 @@ pub(crate) async fn report_shortened(
     replicas: &ReplicaManager,
     image: &Image,
 ) {
-    let ShortenedReplicas { emptied, truncated } = replicas.shortened_replicas(image);
-    for (keys, has_lost_end) in [(emptied, false), (truncated, true)] {
-        let lost: Vec<_> = keys.into_iter().map(|(topic, index)| (DirectoryId::LOST, topic, index)).collect();
-        for chunk in lost.chunks(REPLICAS_MAX) {
-            let request =
-                AssignReplicasToDirsRequest { has_lost_end, ..request(replicas.node_id(), broker_epoch, chunk) };
-            // A controller that knows no log directories can do nothing about it.
-            let final_codes = [ErrorCode::None, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
-            while !controller.ask(request.clone()).await.is_ok_and(|it| final_codes.contains(&it.error_code)) {
-                tracing::debug!("cannot report replicas that have lost records yet; retrying");
-                sleep(RETRY).await;
-            }
+    let shortened = replicas.shortened_replicas(image);
+    let lost: Vec<_> = shortened.into_iter().map(|(topic, index)| (DirectoryId::LOST, topic, index)).collect();
+    if !lost.is_empty() {
+        tracing::warn!(
+            count = lost.len(),
+            "replicas have lost the end of their logs; those that were the last in sync lead only once all other \
+             replicas run, or with unclean.leader.election.enable"
+        );
+    }
+    for chunk in lost.chunks(REPLICAS_MAX) {
+        let request =
+            AssignReplicasToDirsRequest { has_lost_end: true, ..request(replicas.node_id(), broker_epoch, chunk) };
+        // A controller that knows no log directories can do nothing about it.
+        let final_codes = [ErrorCode::None, ErrorCode::UnsupportedVersion].map(ErrorCode::code);
+        while !controller.ask(request.clone()).await.is_ok_and(|it| final_codes.contains(&it.error_code)) {
+            tracing::debug!("cannot report replicas that have lost records yet; retrying");
+            sleep(RETRY).await;
         }
     }
 }

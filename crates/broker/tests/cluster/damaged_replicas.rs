@@ -87,6 +87,43 @@ fn replica_that_has_lost_its_end_is_not_elected_after_a_clean_shutdown() {
 }
 
 #[test]
+fn last_leader_that_has_lost_its_end_waits_for_all_replicas() {
+    for (wound, is_killed) in [(Wound::LostFile, false), (Wound::LostFolder, false), (Wound::LostFolder, true)] {
+        simulate_one(2, FOUR, async |site| {
+            fill(site, &[]).await;
+            site.configure(TOPIC, &[("min.insync.replicas", "1")]).await;
+            site.stop(4).await;
+            site.stop(3).await;
+            // Longer than the interval of the checkpoints of the high watermarks.
+            sleep(Duration::from_secs(6)).await;
+            if is_killed {
+                site.kill(2);
+            } else {
+                site.stop(2).await;
+            }
+            site.wound_at(2, EVENTS, 9, wound);
+            site.start(2).await;
+            sleep(Duration::from_secs(30)).await;
+            assert_eq!(leader(site).await, -1, "{wound:?}");
+            site.start(3).await;
+            site.start(4).await;
+            assert_whole(site, &VALUES).await;
+        });
+    }
+}
+
+#[test]
+fn follower_that_copies_a_compacted_log_makes_its_leader_notice_damage() {
+    simulate_one(6, FOUR, async |site| {
+        fill(site, &[("cleanup.policy", "compact")]).await;
+        site.wound_at(2, EVENTS, 7, FLIP);
+        site.wound_at(3, EVENTS, 1, FLIP);
+        site.check_now(3, TOPIC).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
 fn damaged_leader_yields_until_it_is_repaired() {
     simulate_one(3, FOUR, async |site| {
         site.stop(2).await;
@@ -170,6 +207,23 @@ fn damaged_compacted_log_is_copied_anew_from_a_healthy_leader() {
 }
 
 #[test]
+fn empty_replicas_do_not_keep_a_loss_in_a_compacted_log_from_being_accepted() {
+    simulate_one(6, FOUR, async |site| {
+        fill(site, &[("cleanup.policy", "compact")]).await;
+        site.wound_at(2, EVENTS, 4, FLIP);
+        for node in [3, 4] {
+            site.stop(node).await;
+            site.wound_at(node, EVENTS, 0, Wound::LostFolder);
+            site.start(node).await;
+        }
+        let lost = wait_for(async || site.wait_for_loss(2).await, |it| it.absent_broker_ids.is_empty()).await;
+        site.accept_loss(2, &lost, false).await.unwrap();
+        assert_eq!(site.wait_until_in_sync(EVENTS).await.len(), 3);
+        assert_eq!(site.read(EVENTS).await.values(), ["a", "b", "c", "d", "f", "g", "h", "i", "j"]);
+    });
+}
+
+#[test]
 fn sole_replica_goes_on_without_its_oldest_segment_and_names_its_lost_end() {
     simulate_one(7, ONE, async |site| {
         fill(site, &[]).await;
@@ -236,6 +290,23 @@ fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
         for node in REPLICAS {
             wait_for(async || site.stored(node, EVENTS, 0).entries.len(), |count| *count == 0).await;
         }
+    });
+}
+
+#[test]
+fn broker_that_starts_alone_with_a_wrong_clock_expires_nothing() {
+    simulate_one(9, Layout { nodes: 2, ..ONE }, async |site| {
+        site.create_topic(TOPIC, 1, &[("min.insync.replicas", "1")]).await;
+        site.place(EVENTS, &[1, 2]).await;
+        site.write(EVENTS, &VALUES).await;
+        site.stop(2).await;
+        site.stop(1).await;
+        site.world().set_clock_error(1, MONTH_MS);
+        site.start(1).await;
+        sleep(Duration::from_secs(40)).await;
+        site.start(2).await;
+        wait_for(async || site.damage_of(1).await, |it| it.clock_lead_ms > MONTH_MS - 60_000).await;
+        assert_whole(site, &VALUES).await;
     });
 }
 

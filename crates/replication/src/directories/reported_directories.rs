@@ -10,8 +10,10 @@
 //!   tiered topic on a broker without a bucket, and a damaged one that is being copied anew.
 //! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
 //!   elected until it is repaired.
+//! - A last leader that has lost the end of its log stays in [`DirectoryId::LOST`] until all other replicas run, so
+//!   that the election compares all logs.
 //!
-//! A replica is withdrawn only while others are in sync. The last one stays: it can still serve what it has.
+//! Otherwise, a replica is withdrawn only while others are in sync. The last one can still serve what it has.
 
 use std::collections::BTreeSet;
 
@@ -25,15 +27,6 @@ use crate::replica_manager::ReplicaManager;
 /// The id that stands for a directory without room. No broker has it, and it is never reserved.
 pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.0.map(|byte| !byte)))
-}
-
-/// The replicas that the controller counts as complete, although they have lost synced records at their end.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ShortenedReplicas {
-    /// Those that have no records left.
-    pub emptied: Vec<(TopicId, PartitionIndex)>,
-    /// The others.
-    pub truncated: Vec<(TopicId, PartitionIndex)>,
 }
 
 impl Partition {
@@ -54,6 +47,26 @@ impl Partition {
             (Some(_), None) => false,
         };
         has_led && image.leader.is_some() && self.better_leaders(image).iter().any(may_lead)
+    }
+
+    /// Whether this log has lost synced records at its end. After a crash, the checkpoints do not prove that, because
+    /// they may be those of an earlier topic. They are reason enough not to let an empty log replace others.
+    fn may_have_lost_end(&self) -> bool {
+        let log_directory = self.directory().log_directory();
+        let name = self.topic_partition();
+        let had_records = || log_directory.recovery_point(name).max(log_directory.high_watermark(name)) > Offset(0);
+        self.has_lost_end() || (self.reader().log_end_offset() == Offset(0) && had_records())
+    }
+
+    /// Whether this replica would be elected as the last leader, while one that is down may have what it has lost.
+    fn awaits_other_replicas(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
+        let is_down = |id: &BrokerId| *id != local && cluster.broker(*id).is_some() && !cluster.is_active(*id);
+        image.last_known_elr == [local]
+            && image.isr.is_empty()
+            && image.eligible_leader_replicas.is_empty()
+            && image.replicas.iter().any(is_down)
+            && self.may_have_lost_end()
+            && !self.config().unclean_leader_election_enable
     }
 
     /// The directory to report for this replica of the broker `local`.
@@ -94,6 +107,9 @@ impl ReplicaManager {
             for partition in hosted.partitions() {
                 let Some(placed) = topic.partition(partition.index()) else { continue };
                 let Some(recorded) = placed.directory_of(self.node_id()) else { continue };
+                if recorded == DirectoryId::LOST && partition.awaits_other_replicas(self.node_id(), placed, image) {
+                    continue;
+                }
                 let directory = partition.reported_directory(self.node_id(), placed, image);
                 // A leader may have added it again just before it learned of the report.
                 let is_withdrawn = directory != partition.directory().id();
@@ -116,22 +132,20 @@ impl ReplicaManager {
         found
     }
 
-    /// The replicas that the start has found shortened. The controller has to learn of them before this broker is
-    /// unfenced. After an unclean shutdown, it counts no replica as complete anyway. A sole replica has to lead as it is.
+    /// The replicas that the start has found shortened, and that could be elected. The controller has to learn of them
+    /// before this broker is unfenced. A sole replica has to lead as it is.
     #[must_use]
-    pub fn shortened_replicas(&self, image: &Image) -> ShortenedReplicas {
+    pub fn shortened_replicas(&self, image: &Image) -> Vec<(TopicId, PartitionIndex)> {
         let own = self.node_id();
-        let mut shortened = ShortenedReplicas::default();
-        for partition in self.partitions().into_iter().filter(|partition| partition.has_lost_end()) {
-            let key = partition.key();
-            let Some(placed) = image.topic_by_id(key.0).and_then(|topic| topic.partition(key.1)) else { continue };
-            let may_be_elected = placed.isr.contains(&own) || placed.eligible_leader_replicas.contains(&own);
-            if may_be_elected && placed.replicas.len() > 1 {
-                let is_emptied = partition.reader().log_end_offset() == Offset(0);
-                if is_emptied { &mut shortened.emptied } else { &mut shortened.truncated }.push(key);
-            }
-        }
-        shortened
+        let may_be_elected = |(topic, index): &(TopicId, PartitionIndex)| {
+            image.topic_by_id(*topic).and_then(|topic| topic.partition(*index)).is_some_and(|placed| {
+                let candidates = [&placed.isr, &placed.eligible_leader_replicas, &placed.last_known_elr];
+                let is_candidate = candidates.iter().any(|brokers| brokers.contains(&own));
+                is_candidate && placed.replicas.len() > 1
+            })
+        };
+        let shortened = self.partitions().into_iter().filter(|partition| partition.may_have_lost_end());
+        shortened.map(|partition| partition.key()).filter(may_be_elected).collect()
     }
 
     /// Whether the log was in a directory that this broker no longer has, and its records are gone. The controller must

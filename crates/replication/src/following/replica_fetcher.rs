@@ -269,8 +269,8 @@ enum NextStep {
     Fetch,
     /// Fetch again later, with the reason. Usually the leader or this broker has not applied a change yet.
     Later(String),
-    /// Like [`Self::Later`], because the next batch is damaged. The leader may not know that yet.
-    Damaged(String),
+    /// Like [`Self::Later`], because the batch with this offset is damaged. The leader may not know that yet.
+    Damaged(Offset, String),
     /// Stop fetching until the metadata changes, because the log directory has failed.
     Wait,
     /// A pool is changing the log. The next step follows from that.
@@ -508,8 +508,8 @@ impl FetcherTask {
                     copied.failure = None;
                 }
             }
-            NextStep::Damaged(reason) => {
-                self.have_leader_verify(partition);
+            NextStep::Damaged(offset, reason) => {
+                self.have_leader_verify(partition, offset);
                 self.schedule(key, partition, NextStep::Later(reason));
             }
             NextStep::Later(reason) => {
@@ -537,15 +537,13 @@ impl FetcherTask {
         }
     }
 
-    /// Has the leader verify the batch that this follower needs next. It then checks that segment, and repairs it.
-    fn have_leader_verify(&self, partition: &Partition) {
-        let (Some(partition), Some(position)) = (partition.this.upgrade(), partition.follower_position()) else {
-            return;
-        };
+    /// Has the leader verify the batch with this offset. It then checks that segment, and repairs it.
+    fn have_leader_verify(&self, partition: &Partition, offset: Offset) {
+        let Some(partition) = partition.this.upgrade() else { return };
         let peers = Arc::clone(&self.peers);
         let leader = self.leader;
         partition.environment.control_runtime.clone().spawn(async move {
-            sources::ask(&*peers, leader, &partition, position.offset..position.offset.plus(1)).await;
+            sources::ask(&*peers, leader, &partition, offset..Offset(offset.0.saturating_add(1))).await;
         });
     }
 
@@ -633,7 +631,7 @@ impl FetcherTask {
             let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
             let reason =
                 format!("the leader's batch at offset {offset} has the unknown or damaged leader epoch {epoch}");
-            return Err(self.report_damage(partition, &reason));
+            return Err(self.report_damage(partition, Offset(offset), &reason));
         }
         drop(headers);
         let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
@@ -661,18 +659,18 @@ impl FetcherTask {
         let (expected, last) = (doubtful.expected_offset, doubtful.last_offset);
         let reason =
             format!("the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}");
-        Err(self.report_damage(partition, &reason))
+        Err(self.report_damage(partition, expected, &reason))
     }
 
     /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
-    fn report_damage(&self, partition: &Partition, reason: &str) -> NextStep {
+    fn report_damage(&self, partition: &Partition, offset: Offset, reason: &str) -> NextStep {
         let error =
             format!("{reason}. Unless the leader repairs it, elect another leader, and copy this one's replica anew");
         if self.failures.get(&partition.key()) == Some(&FAILURES_UNTIL_REPORT) {
             let (topic_partition, leader) = (partition.topic_partition(), self.leader);
             tracing::error!(%topic_partition, %leader, error, "cannot replicate a partition from its leader");
         }
-        NextStep::Damaged(error)
+        NextStep::Damaged(offset, error)
     }
 
     /// Handles a fetch offset that is outside the leader's log. Looks up the leader's range, then truncates or restarts

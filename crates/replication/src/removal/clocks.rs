@@ -1,6 +1,7 @@
 //! Compares this broker's clock with those of other brokers. One that is far ahead would expire records that its
 //! followers then delete, too.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_model::BrokerId;
@@ -33,6 +34,8 @@ struct Comparison {
     own_ms: i64,
     /// The time that most other clocks did not exceed. `None` if no broker has ever answered.
     others_ms: Option<i64>,
+    /// Whether there are other brokers, and all have been down since the start. A wrong clock is likeliest then.
+    awaits_others: bool,
 }
 
 impl Comparison {
@@ -46,7 +49,7 @@ impl Comparison {
 
     fn is_current(self, now_ms: i64) -> bool {
         let jump_ms = now_ms.saturating_sub(self.own_ms).saturating_sub(self.elapsed_ms());
-        self.at.elapsed() < VALIDITY && jump_ms.saturating_abs() < SKEW_MAX_MS
+        !self.awaits_others && self.at.elapsed() < VALIDITY && jump_ms.saturating_abs() < SKEW_MAX_MS
     }
 }
 
@@ -79,6 +82,7 @@ impl ReplicaManager {
         let mut others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != own).collect();
         let is_alone = others.is_empty();
         others.retain(|id| image.is_active(*id));
+        let are_all_down = !is_alone && others.is_empty();
         // Beginning with the next id, so that not all brokers ask the same ones.
         others.sort_by_key(|id| (*id < own, *id));
         let deadline = Instant::now() + ANSWER_MAX;
@@ -87,7 +91,13 @@ impl ReplicaManager {
         let others_ms = answered.or(last.and_then(Comparison::others_now_ms)).filter(|_| !is_alone);
         let was_ahead =
             last.is_some_and(|it| it.others_ms.is_some_and(|others_ms| it.own_ms - others_ms > SKEW_MAX_MS));
-        *clocks.last.lock() = Some(Comparison { at: Instant::now(), own_ms: clock.now_ms(), others_ms });
+        let awaits_others = are_all_down && last.is_none_or(|last| last.awaits_others);
+        if awaits_others && last.is_none() {
+            tracing::warn!(
+                "no other broker runs to compare clocks with; until one does, no replicated log expires by time"
+            );
+        }
+        *clocks.last.lock() = Some(Comparison { at: Instant::now(), own_ms: clock.now_ms(), others_ms, awaits_others });
         match self.clock_lead() {
             Some(lead) if !was_ahead => tracing::error!(
                 ahead_seconds = lead.as_secs(),
@@ -109,7 +119,9 @@ impl Partition {
     /// Whether records may expire by a time of this broker's clock, after [`ReplicaManager::compare_clocks`].
     #[must_use]
     pub fn trusts_time(&self, now_ms: i64) -> bool {
-        self.directory().shared.clocks.lead_of(now_ms).is_none()
+        let clocks = &self.directory().shared.clocks;
+        let awaits_others = clocks.last.lock().is_some_and(|last| last.awaits_others);
+        clocks.lead_of(now_ms).is_none() && (!awaits_others || self.is_sole_replica.load(Ordering::Relaxed))
     }
 }
 

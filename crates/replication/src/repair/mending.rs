@@ -105,12 +105,15 @@ impl ReplicaManager {
         let holes: Vec<_> = segments.iter().flat_map(|segment| segment.unreadable.clone()).collect();
         let mut diagnosis = Diagnosis::default();
         let mut repairable: Vec<_> = segments.iter().filter(|it| it.unreadable.is_empty()).cloned().collect();
-        if let Some(first) = holes.first() {
-            let answers = sources.ask_all(first.start).await;
+        if let (Some(first), Some(last)) = (holes.first(), holes.last()) {
             let is_compacted = partition.is_compacted();
-            let is_healthy =
-                |answer: &FetchRepairResponse| !answer.has_damage && (is_compacted || !answer.records.is_empty());
-            let healthy: Vec<_> = answers.iter().filter(|(_, answer)| is_healthy(answer)).map(|(id, _)| *id).collect();
+            // A compacted log is copied as a whole, so a replica that ends before one of the holes is of no use.
+            let answers = sources.ask_all(if is_compacted { last.end.plus(-1) } else { first.start }).await;
+            let is_healthy = |(id, answer): &&(BrokerId, FetchRepairResponse)| {
+                let is_whole_compacted_log = is_compacted && (answer.is_gap || placed.isr.contains(id));
+                !answer.has_damage && (is_whole_compacted_log || !answer.records.is_empty())
+            };
+            let healthy: Vec<_> = answers.iter().filter(is_healthy).map(|(id, _)| *id).collect();
             // Apache Kafka and earlier releases never answer, and are more likely to be whole than this replica.
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
             if !is_compacted {
@@ -195,6 +198,11 @@ async fn survey(
                             Some("no leader has confirmed yet that the records are committed".to_owned());
                         continue 'segments;
                     }
+                    Supply::Unfit(end) => {
+                        let obstacle = "the records of another replica do not fit the leader epochs of this one";
+                        diagnosis.obstacle = Some(obstacle.to_owned());
+                        end
+                    }
                     Supply::Nothing { end, is_accepted: true } => {
                         let accepted = hole.start..end;
                         on_disk(partition, move |it| it.give_up(&accepted)).await?.ok()?;
@@ -269,7 +277,7 @@ impl Patient {
                 continue;
             }
             match self.sources.supply(&committed).await {
-                Supply::Nothing { end, .. } => repair.leave_out(end),
+                Supply::Unfit(end) | Supply::Nothing { end, .. } => repair.leave_out(end),
                 Supply::Records(records) => {
                     pace(limit, records.len() as u64).await;
                     repair = self.on_disk(move |_| Ok(repair.add(&records, &committed).map(|()| repair)?)).await?;

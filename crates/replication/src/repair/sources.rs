@@ -39,6 +39,9 @@ pub(crate) async fn ask(
 pub(super) enum Supply {
     /// Verified batches that fit this log.
     Records(Bytes),
+    /// A replica has batches up to this offset that do not fit. Either it has diverged, and will truncate them, or this
+    /// log has wrong leader epochs. They do not count as lost.
+    Unfit(Offset),
     /// None of those that answer has the records before `end`.
     Nothing {
         end: Offset,
@@ -81,17 +84,21 @@ impl Sources {
         let mut end = hole.end;
         let mut is_accepted = false;
         let mut gap_count = 0;
+        let mut has_unfit = false;
         for broker in self.answering.clone() {
             let Some(answer) = self.ask(broker, hole.clone()).await else { continue };
             if self.partition.reader().fitting_end(&answer.records, hole) > hole.start {
                 self.answering.sort_by_key(|other| *other != broker);
                 return Supply::Records(answer.records);
             }
-            // A replica that has diverged has other records there.
+            has_unfit |= !answer.records.is_empty();
             let unfit_end = batch_headers(&answer.records).last().map(|last| last.last_offset().saturating_add(1));
             end = end.min(Offset(unfit_end.unwrap_or(answer.lacking_end_offset)).max(hole.start.plus(1)));
             is_accepted |= answer.is_accepted;
             gap_count += usize::from(answer.is_gap);
+        }
+        if has_unfit {
+            return Supply::Unfit(end);
         }
         let is_gap = gap_count > 0 && gap_count == self.answering.len() && self.absent.is_empty();
         Supply::Nothing { end, is_accepted: is_accepted || is_gap }

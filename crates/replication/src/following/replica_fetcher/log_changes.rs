@@ -100,7 +100,9 @@ fn next_after(partition: &Partition, done: Result<(), FollowingError>) -> NextSt
             match error {
                 // The log directory is offline now, so this replica stops.
                 FollowError::Storage(_) => NextStep::Wait,
-                FollowError::Corrupt(_) | FollowError::UnexpectedOffset { .. } => NextStep::Damaged(error.to_string()),
+                FollowError::Corrupt(offset) | FollowError::UnexpectedOffset { expected: offset, .. } => {
+                    NextStep::Damaged(offset, error.to_string())
+                }
             }
         }
     }
