@@ -215,6 +215,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
             node.set(&format!("monitoring.listener=127.0.0.1:{port}"));
             node.set("remote.log.storage.system.enable=true");
             node.set("remote.log.backup.interval.ms=1000");
+            node.set("log.check.interval.ms=1000");
             node.set(&bucket);
         });
     }
