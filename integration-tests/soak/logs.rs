@@ -9,12 +9,14 @@ use anyhow::{Context, Result};
 use crate::faults::Kind;
 
 /// The errors that a kind of fault causes, until the end of its round.
-const EXPLAINED: [(Kind, &str); 5] = [
+const EXPLAINED: [(Kind, &str); 7] = [
     (Kind::Bucket, "cannot use the bucket"),
     (Kind::Cut, "cannot use the bucket"),
     (Kind::Pause, "cannot use the bucket"),
     (Kind::FullDisk, "No space left on device"),
     (Kind::Damage, "although they were once synced to the disk"),
+    (Kind::Damage, "is tried again after a repair"),
+    (Kind::Damage, "cannot replicate a partition from its leader"),
 ];
 
 /// Adds lines to the file `NAME.log` in `out`.
