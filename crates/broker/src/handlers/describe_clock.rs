@@ -1,4 +1,4 @@
-//! DescribeClock (API key 10027, ours): tells another broker the time, so that it notices if its own clock is far ahead.
+//! DescribeClock (API key 10027, ours): tells another broker the time, with which that one compares its own clock.
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeClockRequest, DescribeClockResponse};
