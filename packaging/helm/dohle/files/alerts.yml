@@ -39,6 +39,28 @@ groups:
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m]) > 0
         annotations:
           summary: "{{ $value }} partitions have a leader that may lack committed records"
+      - alert: RecordsLost
+        expr: dohle_lost_offsets > 0
+        annotations:
+          summary: "{{ $labels.instance }} lacks the records of {{ $value }} offsets, and no replica has them: see dohle status"
+      - alert: ReplicasDamaged
+        expr: dohle_damaged_replicas > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas that are not repaired: see dohle status"
+      - alert: SegmentsRepaired
+        expr: increase(dohle_repaired_segments_total[1h]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged segments: check its disks"
+      - alert: SegmentsNotChecked
+        expr: dohle_log_directory_check_age_seconds > 14 * 86400
+        annotations:
+          summary: "{{ $labels.instance }} has not verified all of {{ $labels.logDirectory }} for two weeks"
+      - alert: ClockAhead
+        expr: dohle_clock_ahead_seconds > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} deletes nothing by time: its clock is far ahead of most other brokers'"
       - alert: ConsumersBehind
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 600
         for: 5m
