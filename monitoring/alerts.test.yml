@@ -588,17 +588,17 @@ tests:
             exp_annotations:
               summary: "a has not verified all of /data for two weeks"
 
-  - name: ClockAhead
+  - name: ClockWrong
     interval: 1m
     input_series:
       - series: dohle_clock_ahead_seconds{job="kafka",instance="a"}
         values: 0 900x6 0
     alert_rule_test:
-      - { alertname: ClockAhead, eval_time: 3m }
-      - { alertname: ClockAhead, eval_time: 8m }
-      - alertname: ClockAhead
+      - { alertname: ClockWrong, eval_time: 3m }
+      - { alertname: ClockWrong, eval_time: 8m }
+      - alertname: ClockWrong
         eval_time: 7m
         exp_alerts:
           - exp_labels: { job: kafka, instance: a }
             exp_annotations:
-              summary: "a deletes nothing by time: its clock is far ahead of most other brokers'"
+              summary: "a deletes nothing by time: its clock is far from most other brokers'"

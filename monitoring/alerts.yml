@@ -56,11 +56,11 @@ groups:
         expr: dohle_log_directory_check_age_seconds > 14 * 86400
         annotations:
           summary: "{{ $labels.instance }} has not verified all of {{ $labels.logDirectory }} for two weeks"
-      - alert: ClockAhead
-        expr: dohle_clock_ahead_seconds > 0
+      - alert: ClockWrong
+        expr: dohle_clock_ahead_seconds > 0 or dohle_clock_behind_seconds > 0
         for: 5m
         annotations:
-          summary: "{{ $labels.instance }} deletes nothing by time: its clock is far ahead of most other brokers'"
+          summary: "{{ $labels.instance }} deletes nothing by time: its clock is far from most other brokers'"
       - alert: ConsumersBehind
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 600
         for: 5m

@@ -222,6 +222,7 @@ const GATES: [(&str, &[&str]); 2] = [
             ".delete_old_segments(high",
             ".remove_old_segments(",
             ".remove_uploaded_segments(",
+            ".keep_uploaded_segments(",
             ".truncate_to(",
             ".truncate_and_keep(",
             ".keep_segments(",

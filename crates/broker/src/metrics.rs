@@ -269,9 +269,11 @@ metrics! {
     LOST_OFFSETS = Gauge "dohle_lost_offsets" [],
         "The offsets of these records that no replica can provide, until an operator accepts their loss.";
     REPAIRED_SEGMENTS = Counter "dohle_repaired_segments_total" [],
-        "The damaged segments that this broker has replaced.";
+        "The segments that this broker has replaced, or whose indexes or leader epochs a check has rebuilt.";
     CLOCK_LEAD = Gauge "dohle_clock_ahead_seconds" [],
         "By how much this broker's clock is ahead of most other brokers', if that keeps it from deleting by time. Otherwise 0.";
+    CLOCK_LAG = Gauge "dohle_clock_behind_seconds" [],
+        "By how much this broker's clock is behind most other brokers', if it uses their time instead. Otherwise 0.";
     MEMORY_BUDGET_USE = Gauge "dohle_memory_budget_used_ratio" ["budget"],
         "The used share of a [memory budget](memory-limit.md#what-a-node-stores): `partitions`, `coordinators` or `producers`. \
          Refusals begin at 1. Only on a broker with a memory limit.";

@@ -75,6 +75,11 @@ pub trait Coordinator: Sized + Send + 'static {
     /// itself be applied before the next input is decided. See the crate documentation.
     fn needs_settled_state(&self, input: &Input<Self>) -> bool;
 
+    /// Whether a timer deletes state because of its age. It waits while the wall clock may be wrong.
+    fn deletes_by_time(_timer: &Self::Timer) -> bool {
+        false
+    }
+
     /// Decides the effects of an input. Must not change state that is derived from records.
     fn decide(&mut self, input: Input<Self>, now: Now, effects: &mut Effects<Self>);
 

@@ -105,6 +105,11 @@ pub trait PartitionLogs: Send + Sync + 'static {
     /// records have made them redundant, so it is also correct to keep them, which is the default.
     fn delete_records(&self, _led: LedPartition, _offset: i64) {}
 
+    /// Whether state in the partition may expire by this time of the wall clock, in milliseconds since 1970.
+    fn trusts_time(&self, _partition: i32, _now_ms: i64) -> bool {
+        true
+    }
+
     /// The codec for new batches.
     fn codec(&self) -> Compression {
         Compression::None

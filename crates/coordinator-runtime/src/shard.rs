@@ -20,7 +20,7 @@ use crate::loader::{LoadError, load};
 use crate::timers::Timers;
 use crate::{
     AppendedRange, Coordinator, CoordinatorBudget, CoordinatorError, DeferredReply, Effects, Input, LedPartition,
-    LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TransactionalProducer,
+    LogAccessError, Now, PartitionLogs, RecordPosition, Responder, TimerChange, TransactionalProducer,
 };
 
 /// The base sequence of every batch in a transaction, as in Kafka, whose cleaner fails at a negative one.
@@ -29,6 +29,8 @@ const BASE_SEQUENCE: i32 = 0;
 /// The pause before a log that could not be read is loaded again. It doubles with each attempt up to the maximum.
 const RELOAD_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause before a timer that deletes by time looks at the clock again, which may be wrong.
+const WRONG_CLOCK_PAUSE: Duration = Duration::from_secs(60);
 
 /// Creates the empty state of a partition.
 pub(crate) type NewCoordinator<C> = Arc<dyn Fn(LedPartition) -> C + Send + Sync>;
@@ -338,6 +340,11 @@ impl<C: Coordinator> Shard<C> {
     /// Decides the timers that were due at `until`.
     async fn decide_timers(&mut self, until: Instant) {
         while let Some(timer) = self.timers.pop_expired(until) {
+            let ShardOptions { logs, led, clock, .. } = &*self.options;
+            if C::deletes_by_time(&timer) && !logs.trusts_time(led.partition, clock.now_ms()) {
+                self.timers.change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE));
+                continue;
+            }
             self.decide(Input::Timer(timer)).await;
         }
     }

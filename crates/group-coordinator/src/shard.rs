@@ -65,6 +65,10 @@ impl Coordinator for GroupShard {
     type Timer = GroupTimer;
     type Completion = GroupCompletion;
 
+    fn deletes_by_time(timer: &GroupTimer) -> bool {
+        *timer == GroupTimer::Expiry
+    }
+
     fn encode(record: &GroupRecord, key: &mut Writer, value: &mut Writer) -> bool {
         record.encode(key, value)
     }

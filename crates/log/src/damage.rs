@@ -5,6 +5,7 @@
 //! of unknown history is no damage, because compaction leaves gaps, too.
 
 pub(crate) mod check;
+pub(crate) mod derived_files;
 pub(crate) mod repair;
 
 use std::io;

@@ -58,6 +58,7 @@ pub use check_progress::CheckProgress;
 pub use compacted_transactions::CompactedTransactions;
 pub use compaction::{CheckDone, CompactedSegment, Compaction, CompactionError, LatestKeys};
 pub use damage::check::{IntactRecords, SegmentCheck};
+pub use damage::derived_files::RebuiltFiles;
 pub use damage::repair::{DamagedSegment, RepairPlan, RepairStep, RepairedSegment, SegmentRepair};
 pub use damage::{Damage, DamageKind};
 pub use error::{AppendError, LogError, ReadError};

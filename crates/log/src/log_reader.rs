@@ -119,9 +119,26 @@ pub(crate) fn aborted_in(
     range: &Range<Offset>,
     waiting: Waiting,
 ) -> io::Result<Vec<AbortedTransaction>> {
+    find_aborted(segments, range, waiting).map_err(|(_, error)| error)
+}
+
+/// Like [`aborted_in`], and an error names the segment whose index cannot be read.
+pub(crate) fn read_aborted(
+    segments: &[Arc<Segment>],
+    range: &Range<Offset>,
+    waiting: Waiting,
+) -> Result<Vec<AbortedTransaction>, ReadError> {
+    find_aborted(segments, range, waiting).map_err(|(segment, error)| ReadError::of(segment)(error))
+}
+
+fn find_aborted<'a>(
+    segments: &'a [Arc<Segment>],
+    range: &Range<Offset>,
+    waiting: Waiting,
+) -> Result<Vec<AbortedTransaction>, (&'a Segment, io::Error)> {
     let mut found = Vec::new();
     for segment in segments {
-        if segment.find_aborted(range, waiting, &mut found)? {
+        if segment.find_aborted(range, waiting, &mut found).map_err(|error| (&**segment, error))? {
             break;
         }
     }
@@ -291,10 +308,9 @@ impl LogReader {
             if slice.size_bytes == 0 || !segments.iter().any(|segment| segment.has_aborted_since(offset)) {
                 return Ok((slice, Vec::new()));
             }
-            let failed = ReadError::of(&segments[0]);
             let end = slice.position + slice.size_bytes as u64;
-            let end = segments[0].offset_behind(end, waiting).map_err(&failed)?.min(last_stable_offset);
-            let aborted = aborted_in(segments, &(offset..end), waiting).map_err(&failed)?;
+            let end = segments[0].offset_behind(end, waiting).map_err(ReadError::of(&segments[0]))?;
+            let aborted = read_aborted(segments, &(offset..end.min(last_stable_offset)), waiting)?;
             Ok((slice, aborted))
         })
     }

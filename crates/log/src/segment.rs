@@ -481,9 +481,15 @@ impl Segment {
         self.inner.read().transactions.is_none()
     }
 
-    /// Returns the number of aborted transactions whose markers are in this segment.
-    pub(crate) fn aborted_count(&self) -> usize {
-        self.inner.read().transactions.as_ref().map_or(0, TransactionIndex::count)
+    /// Returns the checksum of the index of aborted transactions.
+    pub(crate) fn aborted_checksum(&self) -> u32 {
+        self.inner.read().transactions.as_ref().map_or(0, TransactionIndex::checksum)
+    }
+
+    /// Whether the file of the aborted transactions has what was written to it. Blocks.
+    pub(crate) fn has_intact_aborted(&self) -> io::Result<bool> {
+        let inner = self.inner.read();
+        inner.transactions.as_ref().map_or(Ok(true), |it| it.is_intact(&*self.folder.disk, &self.path("txnindex")))
     }
 
     /// Replaces the index of aborted transactions durably. Blocks.

@@ -24,8 +24,8 @@ pub(crate) struct SyncedSegment {
     pub(crate) base_offset: Offset,
     pub(crate) next_offset: Offset,
     pub(crate) size_bytes: u64,
-    /// The number of entries in its `.txnindex`.
-    pub(crate) aborted_count: usize,
+    /// The checksum of its `.txnindex`.
+    pub(crate) aborted_checksum: u32,
 }
 
 impl SyncedSegment {
@@ -34,7 +34,7 @@ impl SyncedSegment {
             base_offset: segment.base_offset(),
             next_offset: segment.next_offset(),
             size_bytes: segment.size_bytes(),
-            aborted_count: segment.aborted_count(),
+            aborted_checksum: segment.aborted_checksum(),
         }
     }
 
@@ -44,12 +44,12 @@ impl SyncedSegment {
             base_offset: Offset(words.next()?.parse().ok()?),
             next_offset: Offset(words.next()?.parse().ok()?),
             size_bytes: words.next()?.parse().ok()?,
-            aborted_count: words.next()?.parse().ok()?,
+            aborted_checksum: words.next()?.parse().ok()?,
         })
     }
 
     fn line(self) -> String {
-        format!("{} {} {} {}", self.base_offset, self.next_offset, self.size_bytes, self.aborted_count)
+        format!("{} {} {} {}", self.base_offset, self.next_offset, self.size_bytes, self.aborted_checksum)
     }
 }
 

@@ -2,7 +2,8 @@
 //! such file.
 //!
 //! Unlike an entry of the other indexes, one that is missing here would show aborted records to consumers. An entry
-//! that cannot be written therefore stays in memory, and the segment cannot be sealed without it.
+//! that cannot be written therefore stays in memory, and the segment cannot be sealed without it. The format has no
+//! checksum, so one is kept in memory and in `segment-checkpoint`.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -10,7 +11,7 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut};
 use dohle_model::{Offset, ProducerId};
-use dohle_seams::{Disk, DiskFile, OpenMode};
+use dohle_seams::{Disk, DiskFile, Fault, OpenMode};
 
 use crate::folder::Folder;
 use crate::waiting::Waiting;
@@ -66,6 +67,8 @@ fn invalid() -> io::Error {
 pub(crate) struct TransactionIndex {
     /// The number of entries in the file.
     written: usize,
+    /// The CRC-32C of these entries.
+    checksum: u32,
     unwritten: Vec<AbortedTransaction>,
     /// The offset of the last marker.
     last_offset: Option<Offset>,
@@ -79,7 +82,8 @@ impl TransactionIndex {
         if !size.is_multiple_of(ENTRY_BYTES) {
             return Ok(None);
         }
-        let mut index = Self { written: size / ENTRY_BYTES, ..Self::default() };
+        let written = size / ENTRY_BYTES;
+        let mut index = Self { written, checksum: checksum_of(&*file, written)?, ..Self::default() };
         if let Some(last) = index.written.checked_sub(1) {
             match read(&*file, Waiting::ForDisk, last, 1) {
                 Ok(entries) if offsets.contains(&entries[0].last_offset) => {
@@ -102,12 +106,24 @@ impl TransactionIndex {
             folder.disk.replace_file(path, &bytes)?;
         }
         let last_offset = entries.last().map(|last| last.last_offset);
-        Ok(Self { written: entries.len(), unwritten: Vec::new(), last_offset })
+        Ok(Self { written: entries.len(), checksum: crc32c::crc32c(&bytes), unwritten: Vec::new(), last_offset })
     }
 
-    /// Returns the number of entries in the file.
-    pub(crate) fn count(&self) -> usize {
-        self.written
+    /// Returns the checksum of the entries in the file, which is 0 if there are none.
+    pub(crate) fn checksum(&self) -> u32 {
+        self.checksum
+    }
+
+    /// Whether the file still has the entries that were written to it.
+    pub(crate) fn is_intact(&self, disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+        if self.written == 0 {
+            return Ok(true);
+        }
+        match disk.open(path, OpenMode::Read).and_then(|file| checksum_of(&*file, self.written)) {
+            Ok(checksum) => Ok(checksum == self.checksum),
+            Err(error) if Fault::of(&error) == Fault::Shortage => Err(error),
+            Err(_) => Ok(false),
+        }
     }
 
     /// Adds a transaction whose marker comes after all others.
@@ -126,6 +142,7 @@ impl TransactionIndex {
         let file = disk.open(path, OpenMode::CreateOrOpen)?;
         file.write_vectored_at(&[IoSlice::new(&bytes)], (self.written * ENTRY_BYTES) as u64)?;
         self.written += self.unwritten.len();
+        self.checksum = crc32c::crc32c_append(self.checksum, &bytes);
         self.unwritten.clear();
         Ok(())
     }
@@ -141,6 +158,7 @@ impl TransactionIndex {
             let file = disk.open(path, OpenMode::ReadWrite)?;
             self.written = self.first_from(&*file, Waiting::ForDisk, end)?;
             file.set_size((self.written * ENTRY_BYTES) as u64)?;
+            self.checksum = checksum_of(&*file, self.written)?;
             if let Some(last) = self.written.checked_sub(1) {
                 last_written = Some(read(&*file, Waiting::ForDisk, last, 1)?[0].last_offset);
             }
@@ -207,6 +225,18 @@ impl TransactionIndex {
     }
 }
 
+/// Returns the checksum of the first `count` entries, as far as the file has them.
+fn checksum_of(file: &dyn DiskFile, count: usize) -> io::Result<u32> {
+    const STEP_BYTES: usize = 256 * 1024;
+    let size_bytes = count * ENTRY_BYTES;
+    let mut checksum = 0;
+    for position in (0..size_bytes).step_by(STEP_BYTES) {
+        let bytes = file.read_region(position as u64, STEP_BYTES.min(size_bytes - position))?;
+        checksum = crc32c::crc32c_append(checksum, &bytes);
+    }
+    Ok(checksum)
+}
+
 /// Reads `count` entries, at least one.
 fn read(file: &dyn DiskFile, waiting: Waiting, at: usize, count: usize) -> io::Result<Vec<AbortedTransaction>> {
     let mut bytes = vec![0; count * ENTRY_BYTES];
@@ -264,6 +294,7 @@ mod tests {
         assert_eq!(find(&index, 0, 9000), (false, all[..9].to_vec()));
         let reopened = TransactionIndex::open(&*disk, path, Offset(0)..Offset(102)).unwrap().unwrap();
         assert_eq!(find(&reopened, 0, 9000), (false, all[..9].to_vec()));
+        assert_eq!(reopened.checksum(), index.checksum());
         assert!(TransactionIndex::open(&*disk, path, Offset(0)..Offset(80)).unwrap().is_none(), "beyond the segment");
         disk.open(path, OpenMode::ReadWrite).unwrap().set_size(50).unwrap();
         assert!(TransactionIndex::open(&*disk, path, Offset(0)..Offset(102)).unwrap().is_none());

@@ -194,7 +194,14 @@ impl TruncationKeeper {
         }
         for segment in whole.filter(|segment| segment.size_bytes() > 0) {
             let file = segment.path("log");
-            let opened = disk.open(&file, OpenMode::ReadWrite)?;
+            let opened = match disk.open(&file, OpenMode::ReadWrite) {
+                // Its loss may be the reason for the removal.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.kept.discarded_bytes -= segment.size_bytes();
+                    continue;
+                }
+                opened => opened?,
+            };
             // A preallocated file ends with zeros.
             opened.set_size(segment.size_bytes())?;
             opened.sync()?;

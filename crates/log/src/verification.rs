@@ -8,7 +8,7 @@
 //! neither do segments that it deletes or compacts meanwhile.
 
 mod directory;
-mod indexes;
+pub(crate) mod indexes;
 mod log;
 mod transactions;
 

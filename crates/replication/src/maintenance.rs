@@ -15,9 +15,10 @@ use crate::directories::disk_reserve;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::CloseReason;
 use crate::partition::log_ends::SAMPLE_INTERVAL;
+use crate::removal::clocks::COMPARISON_CHECK;
 use crate::removal::compaction;
 use crate::removal::truncated_records::TruncatedRetention;
-use crate::repair::{self, RepairSettings, checking, mending};
+use crate::repair::{RepairSettings, checking, mending};
 use crate::replica_manager::ReplicaManager;
 
 /// How often each job runs.
@@ -75,6 +76,7 @@ enum Job {
     ProducerIdExpiration,
     EarlyProducerExpiration,
     IsrShrinking,
+    ClockComparison,
     Samples,
 }
 
@@ -86,7 +88,7 @@ impl Job {
             | Self::RetentionCheck(_)
             | Self::ProducerIdExpiration
             | Self::EarlyProducerExpiration => true,
-            Self::IsrShrinking | Self::Samples => false,
+            Self::IsrShrinking | Self::ClockComparison | Self::Samples => false,
         }
     }
 }
@@ -115,6 +117,7 @@ pub(crate) fn start(
         every(Job::EarlyProducerExpiration, manager.producer_budget().map_or(Duration::MAX, |_| ProducerBudget::ROUND)),
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
+        (Job::ClockComparison, Duration::ZERO, COMPARISON_CHECK),
         every(Job::Samples, SAMPLE_INTERVAL),
     ];
     let mut tasks = JoinSet::new();
@@ -131,7 +134,7 @@ pub(crate) fn start(
         tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
         tasks.spawn_on(checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair), &runtime);
     }
-    let repair_limit = repair::rate_limit(intervals.repair.repair_bytes_per_second);
+    let repair_limit = manager.shared().repairs.limit(intervals.repair);
     tasks.spawn_on(checking::run_requested(Arc::downgrade(manager), Arc::clone(&repair_limit)), &runtime);
     tasks.spawn_on(mending::run(Arc::downgrade(manager), repair_limit), &runtime);
     tasks.spawn_on(manager.check_for_stalls(1), &runtime);
@@ -157,6 +160,7 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
+            Job::ClockComparison => manager.compare_clocks().await,
             Job::Samples => {
                 manager.log_ends().note();
                 manager.note_traffic();
@@ -235,10 +239,11 @@ impl ReplicaManager {
     }
 
     async fn expire_producers(self: &Arc<Self>, directory: &Arc<HostedDirectory>) {
+        self.compare_clocks().await;
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let expire = move || {
             let now_ms = manager.environment().clock.now_ms();
-            for partition in manager.partitions_in(&at) {
+            for partition in manager.partitions_in(&at).iter().filter(|partition| partition.trusts_time(now_ms)) {
                 partition.with_open_log(|log: &mut PartitionLog| log.expire_producers(now_ms));
             }
         };

@@ -47,6 +47,11 @@ pub enum Removal<'a> {
         /// The manifest lists all local records before this offset.
         end: Offset,
     },
+    /// The bucket has records that all replicas have lost, and readers go there only for those before the first segment.
+    LostUpload {
+        /// The manifest lists all local records before this offset.
+        end: Offset,
+    },
     /// The manifest in the bucket begins later than the leader's log.
     RemoteRetention {
         /// The new log start offset.
@@ -116,6 +121,7 @@ impl Removal<'_> {
             Self::DeleteRecords { .. } => "delete-records",
             Self::Compaction(_) => "compaction",
             Self::Upload { .. } => "upload",
+            Self::LostUpload { .. } => "lost-upload",
             Self::RemoteRetention { .. } => "remote-retention",
             Self::RemoteStorageDisabled => "remote-storage-disabled",
             Self::LeaderStart { .. } => "leader-start",

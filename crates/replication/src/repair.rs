@@ -10,8 +10,8 @@ pub(crate) mod sources;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
@@ -20,7 +20,7 @@ use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep_until};
 
 use crate::following::fetch_session::PartitionKey;
 use crate::partition::Partition;
@@ -63,6 +63,15 @@ pub(crate) struct Repairs {
     requested: Mutex<VecDeque<CheckRequest>>,
     has_request: Notify,
     repaired_segments: AtomicU64,
+    /// `log.repair.io.max.bytes.per.second`, from the start of the background tasks on.
+    limit: OnceLock<Arc<RateLimit>>,
+}
+
+impl Repairs {
+    /// Returns the limit that all repairs and requested checks share.
+    pub(crate) fn limit(&self, settings: RepairSettings) -> Arc<RateLimit> {
+        Arc::clone(self.limit.get_or_init(|| rate_limit(settings.repair_bytes_per_second)))
+    }
 }
 
 /// What the other replicas have last answered about the damage of this one.
@@ -127,6 +136,24 @@ impl Partition {
         }
     }
 
+    /// Counts a segment that was replaced, or whose derived files were.
+    fn count_repair(&self) {
+        self.repairs().repaired_segments.fetch_add(1, Ordering::Relaxed);
+        self.directory().forget_unreadable();
+    }
+
+    /// The segments with records that no replica can provide, by their ends and in ascending order.
+    #[must_use]
+    pub fn lost_segment_ends(&self) -> Vec<Offset> {
+        if !self.reader().has_unreadable_records() {
+            return Vec::new();
+        }
+        let lost = self.diagnosis().lost;
+        let is_lost = |hole: &Range<Offset>| lost.iter().any(|lost| lost.start < hole.end && hole.start < lost.end);
+        let damaged = self.reader().damaged_segments().into_iter();
+        damaged.filter(|segment| segment.unreadable.iter().any(is_lost)).map(|segment| segment.offsets.end).collect()
+    }
+
     fn diagnosis(&self) -> Diagnosis {
         let damaged = self.repairs().damaged.lock();
         damaged.get(&self.key()).map(|(_, diagnosis)| diagnosis.clone()).unwrap_or_default()
@@ -140,6 +167,23 @@ impl Partition {
         self.diagnosis().better_leaders.into_iter().filter(|id| image.isr.contains(id)).collect()
     }
 
+    /// The limit for copying this replica anew, if that is a repair.
+    fn resync_limit(&self) -> Option<&Arc<RateLimit>> {
+        self.repairs().limit.get().filter(|_| self.reader().has_unreadable_records())
+    }
+
+    /// Counts the bytes of a resync, if it is a repair.
+    pub(crate) fn count_resync(&self, size_bytes: usize) {
+        if let Some(limit) = self.resync_limit() {
+            limit.record(size_bytes);
+        }
+    }
+
+    /// The time until which a resync has to wait, if it is a repair that exceeds its rate.
+    pub(crate) fn resync_blocked_until(&self) -> Option<Instant> {
+        self.resync_limit()?.blocked_until()
+    }
+
     /// Whether the log still ends before records that it had synced.
     pub(crate) fn has_lost_end(&self) -> bool {
         let end = self.reader().log_end_offset();
@@ -147,7 +191,7 @@ impl Partition {
     }
 }
 
-pub(crate) fn rate_limit(bytes_per_second: i64) -> Arc<RateLimit> {
+fn rate_limit(bytes_per_second: i64) -> Arc<RateLimit> {
     let limit = RateLimit::new(RATE_WINDOW);
     limit.set(bytes_per_second);
     Arc::new(limit)

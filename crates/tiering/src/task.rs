@@ -218,7 +218,10 @@ impl ReplicaTask {
         if self.replica.services.only_reads() {
             return Ok(());
         }
-        let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
+        let expired_end = self.locally_expired_end().await?;
+        if expired_end.is_none() && self.partition.lost_segment_ends().is_empty() {
+            return Ok(());
+        }
         let remote = self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) =
@@ -227,8 +230,21 @@ impl ReplicaTask {
         drop(permit);
         self.remove_records(move |partition| {
             let uploaded_end = cached.manifest.uploaded_end(&LocalLog::of(partition.reader()));
-            Some(Removal::Upload { end: uploaded_end.min(expired_end).min(partition.high_watermark()) })
+            local_removal(partition, uploaded_end, expired_end)
         })
         .await
+    }
+}
+
+/// Chooses the local segments that give way to their copies in the bucket, which has the records before `uploaded_end`.
+/// Local retention has no use for those before `expired_end`.
+fn local_removal(partition: &Partition, uploaded_end: Offset, expired_end: Option<Offset>) -> Option<Removal<'static>> {
+    let uploaded_end = uploaded_end.min(partition.high_watermark());
+    let expired_end = expired_end.map(|end| end.min(uploaded_end));
+    let lost_end = partition.lost_segment_ends().into_iter().rfind(|end| *end <= uploaded_end);
+    if lost_end > expired_end {
+        lost_end.map(|end| Removal::LostUpload { end })
+    } else {
+        expired_end.map(|end| Removal::Upload { end })
     }
 }

@@ -130,7 +130,7 @@ async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
         // A broker that restarts forgets its checks.
         begun.retain(|broker, _| damage.brokers.contains_key(broker));
         let pending: usize = damage.brokers.values().map(|checks| checks.pending).sum();
-        let is_settled = damage.records.iter().all(|records| records.is_lost || records.obstacle.is_some());
+        let is_settled = damage.records.iter().all(|records| records.is_lost);
         if pending > 0 {
             checked_at = Instant::now();
         } else if is_settled || checked_at.elapsed() >= REPAIR_PATIENCE {
@@ -193,8 +193,12 @@ async fn accept(options: &AcceptLossOptions, input: &mut dyn BufRead, out: &mut 
     for records in &lost {
         writeln!(out, "  {records}")?;
     }
-    writeln!(out, "Consumers will pass over them without an error. The brokers set the damaged files aside.")?;
-    writeln!(out, "If markers were among them, their transactions may hang, or count as committed.")?;
+    if lost.iter().all(|records| records.is_reused) {
+        writeln!(out, "Their offsets belong to other records now, so this only ends the finding.")?;
+    } else {
+        writeln!(out, "Consumers will pass over them without an error. The brokers set the damaged files aside.")?;
+        writeln!(out, "If markers were among them, their transactions may hang, or count as committed.")?;
+    }
     if options.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(status);

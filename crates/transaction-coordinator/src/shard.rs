@@ -428,6 +428,10 @@ impl Coordinator for TransactionShard {
     type Timer = TransactionTimer;
     type Completion = StateWritten;
 
+    fn deletes_by_time(timer: &TransactionTimer) -> bool {
+        *timer == TransactionTimer::Expiry
+    }
+
     fn encode(record: &TransactionRecord, key: &mut Writer, value: &mut Writer) -> bool {
         record.encode(key, value)
     }

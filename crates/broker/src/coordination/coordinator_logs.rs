@@ -231,6 +231,10 @@ impl PartitionLogs for CoordinatorLogs {
         }
     }
 
+    fn trusts_time(&self, partition: i32, now_ms: i64) -> bool {
+        self.partition(partition).is_ok_and(|partition| partition.trusts_time(now_ms))
+    }
+
     fn codec(&self) -> Compression {
         self.codec
     }

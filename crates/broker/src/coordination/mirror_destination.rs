@@ -13,6 +13,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
+use dohle_replication::ReplicaManager;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
@@ -32,6 +33,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct MirrorDestination {
     pub(crate) peers: Arc<BrokerConnections>,
     pub(crate) published: PublishedMetadata,
+    pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: GroupCoordinator,
     pub(crate) share_state: ShareStatePersister,
     pub(crate) topic_creation: Arc<TopicCreation>,
@@ -92,6 +94,10 @@ impl Destination for MirrorDestination {
     }
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {
-        Box::pin(self.groups.expire_copied_offsets(topics))
+        Box::pin(async move {
+            if self.replicas.clock_lead().is_none() {
+                self.groups.expire_copied_offsets(topics).await;
+            }
+        })
     }
 }

@@ -45,6 +45,7 @@ pub(crate) async fn handle(
         last_check_age_ms: oldest_age.map_or(-1, milliseconds_field),
         repaired_segments: i64::try_from(replicas.repaired_segments()).unwrap_or(i64::MAX),
         clock_lead_ms: replicas.clock_lead().map_or(-1, milliseconds_field),
+        clock_lag_ms: replicas.clock_lag().map_or(-1, milliseconds_field),
     })
 }
 

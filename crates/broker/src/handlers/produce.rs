@@ -96,7 +96,7 @@ pub(crate) fn handle<'a>(
 ) -> Result<Validation<'a>, NotHandled> {
     let mut view = super::read(context, body, ProduceView::read)?;
     view.merge_repeated();
-    let now_ms = context.broker.environment.clock.now_ms();
+    let now_ms = context.broker.replicas.timestamp_ms();
     let mut checks = Vec::with_capacity(view.partitions.len());
     let denied_id = context.access.as_ref().and_then(|access| denied_transactional_id(access, &view));
     let mut rest = view.partitions.iter_mut();

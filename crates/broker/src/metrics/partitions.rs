@@ -145,6 +145,7 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
     values.set(&LOST_OFFSETS, lost.map(|report| report.offsets.end.0.abs_diff(report.offsets.start.0)).sum::<u64>());
     values.set(&REPAIRED_SEGMENTS, replicas.repaired_segments());
     values.set(&CLOCK_LEAD, replicas.clock_lead().map_or(0, |lead| lead.as_secs()));
+    values.set(&CLOCK_LAG, replicas.clock_lag().map_or(0, |lag| lag.as_secs()));
     let failed = replicas.partitions().iter().filter(|partition| partition.directory().failure().is_some()).count();
     values.set(&OFFLINE_REPLICAS, failed);
 }

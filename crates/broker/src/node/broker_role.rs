@@ -301,8 +301,9 @@ fn broker_state(
     let NodeContext { environment, config, authorizer, .. } = context;
     let (controller, image) = (peers.controller.clone(), Arc::clone(&peers.routes.image));
     let producer_ids = Arc::new(ProducerIds::new(controller.clone(), config.node_id));
+    let stamping = Environment { clock: replicas.timestamp_clock(), ..environment.clone() };
     let coordinators =
-        Coordinators::start(&effective, environment, &replicas, &image, Arc::clone(&producer_ids), Arc::new(outbox));
+        Coordinators::start(&effective, &stamping, &replicas, &image, Arc::clone(&producer_ids), Arc::new(outbox));
     let runtime = environment.control_runtime.clone();
     let topic_creation =
         Arc::new(TopicCreation::new(Arc::clone(config), controller.clone(), authorizer.clone(), runtime));
@@ -350,6 +351,7 @@ fn broker_state(
     let destination = MirrorDestination {
         peers: Arc::clone(&peers),
         published: published.clone(),
+        replicas: Arc::clone(&replicas),
         groups: coordinators.groups.clone(),
         share_state: share_state.clone(),
         topic_creation: Arc::clone(&topic_creation),

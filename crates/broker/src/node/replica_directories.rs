@@ -89,8 +89,8 @@ pub(crate) async fn report_shortened(
     if !lost.is_empty() {
         tracing::warn!(
             count = lost.len(),
-            "replicas have lost the end of their logs; those that were the last in sync lead only once all other \
-             replicas run, or with unclean.leader.election.enable"
+            "replicas have lost the end of their logs; where one was the last in sync, the partition has no leader until \
+             all its replicas run, or with eligible.leader.replicas.version=0 until an unclean election"
         );
     }
     for chunk in lost.chunks(REPLICAS_MAX) {

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use dohle_log::batch_headers;
 use dohle_protocol::ErrorCode;
 use dohle_seams::Disk;
 use tokio::time::sleep;
 
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, Settings, UNCLEAN};
-use crate::site::{Layout, ONE, Partition, Site, simulate_one, until, wait_for};
+use crate::site::{Layout, ONE, Partition, Site, simulate_one, simulate_with_bucket, until, wait_for};
 use crate::transactional::Versions;
 
 const TOPIC: &str = "events";
@@ -113,6 +114,43 @@ fn last_leader_that_has_lost_its_end_waits_for_all_replicas() {
 }
 
 #[test]
+fn two_replicas_that_have_lost_their_ends_wait_for_the_third() {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[]).await;
+        for node in [4, 3, 2] {
+            site.stop(node).await;
+        }
+        for node in [2, 3] {
+            site.wound_at(node, EVENTS, 9, Wound::LostFile);
+            site.start(node).await;
+        }
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(leader(site).await, -1);
+        site.start(4).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
+fn without_eligible_replicas_a_shortened_last_leader_waits_for_an_unclean_election() {
+    simulate_one(2, FOUR, async |site| {
+        site.set_feature("eligible.leader.replicas.version", 0).await;
+        fill(site, &[]).await;
+        for node in [4, 3, 2] {
+            site.stop(node).await;
+        }
+        site.wound_at(2, EVENTS, 9, Wound::LostFile);
+        for node in REPLICAS {
+            site.start(node).await;
+        }
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(leader(site).await, -1);
+        site.make_leader(EVENTS, 3, UNCLEAN).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
 fn follower_that_copies_a_compacted_log_makes_its_leader_notice_damage() {
     simulate_one(6, FOUR, async |site| {
         fill(site, &[("cleanup.policy", "compact")]).await;
@@ -186,9 +224,8 @@ fn records_that_no_replica_has_fail_until_their_loss_is_accepted() {
         site.accept_loss(2, &lost, false).await.unwrap();
         site.wait_for_repairs().await;
         for node in REPLICAS {
-            wait_for(async || site.damage_of(node).await, |it| it.repaired_segments > 0).await;
+            wait_for(async || site.stored_batches(node, EVENTS).len(), |count| *count == VALUES.len()).await;
         }
-        sleep(Duration::from_secs(1)).await;
         assert_whole(site, &["a", "b", "c", "d", "f", "g", "h", "i", "j", "k"]).await;
     });
 }
@@ -203,6 +240,76 @@ fn damaged_compacted_log_is_copied_anew_from_a_healthy_leader() {
         }
         assert_whole(site, &VALUES).await;
         assert_eq!(site.damage_of(2).await.repaired_segments, 0, "no segment is spliced");
+    });
+}
+
+#[test]
+fn compacted_replicas_that_are_all_damaged_end_up_equal_to_their_leader() {
+    simulate_one(6, FOUR, async |site| {
+        for node in REPLICAS {
+            site.stop(node).await;
+            site.world().reconfigure(node, "\nlog.repair.io.max.bytes.per.second=2000\n");
+            site.start(node).await;
+        }
+        fill(site, &[("cleanup.policy", "compact")]).await;
+        for (node, offset) in [(2, 1), (3, 4), (4, 7)] {
+            site.wound_at(node, EVENTS, offset, FLIP);
+        }
+        for node in [4, 3, 2] {
+            site.check_now(node, TOPIC).await;
+        }
+        sleep(Duration::from_secs(20)).await;
+        let leader = u8::try_from(leader(site).await).unwrap();
+        let lost = site.wait_for_loss(leader).await;
+        for node in REPLICAS.into_iter().filter(|node| *node != leader) {
+            assert!(matches!(&site.damage_of(node).await.damage[..], [entry] if !entry.is_lost));
+        }
+        site.accept_loss(leader, &lost, false).await.unwrap();
+        let mut expected = VALUES.to_vec();
+        expected.remove(usize::try_from(lost.start_offset).unwrap());
+        assert_whole(site, &expected).await;
+    });
+}
+
+#[test]
+fn readers_pass_an_accepted_loss_at_the_end_of_the_log() {
+    simulate_one(7, ONE, async |site| {
+        fill(site, &[]).await;
+        site.wound_at(1, EVENTS, 9, FLIP);
+        site.check_now(1, TOPIC).await;
+        let lost = site.wait_for_loss(1).await;
+        site.accept_loss(1, &lost, false).await.unwrap();
+        let records = site.fetch(1, -1, EVENTS, 9, false).await.unwrap().records.unwrap();
+        let batches: Vec<_> = batch_headers(&records).map(|it| (it.base_offset, it.record_count)).collect();
+        assert_eq!(batches, [(10, 0)]);
+    });
+}
+
+#[test]
+fn records_that_all_replicas_have_lost_are_read_from_the_bucket() {
+    simulate_with_bucket(1, FOUR, async |site| {
+        fill(site, &[("remote.storage.enable", "true")]).await;
+        wait_for(async || site.manifest(EVENTS).await.offsets.end.0, |end| *end == 9).await;
+        for node in REPLICAS {
+            site.wound_at(node, EVENTS, 4, if node == 2 { Wound::LostFile } else { FLIP });
+        }
+        for node in REPLICAS {
+            site.check_now(node, TOPIC).await;
+        }
+        site.wait_for_repairs().await;
+        assert_eq!(REPLICAS.map(|node| site.first_segment(node, EVENTS)), [6; 3]);
+        assert_eq!(site.read(EVENTS).await.values(), VALUES);
+    });
+}
+
+#[test]
+fn tiered_replica_gets_its_oldest_segment_back_before_it_is_uploaded() {
+    simulate_with_bucket(1, FOUR, async |site| {
+        fill(site, &[("remote.storage.enable", "true"), ("remote.log.copy.disable", "true")]).await;
+        site.stop(2).await;
+        site.wound_at(2, EVENTS, 0, Wound::LostSegment);
+        site.start(2).await;
+        assert_whole(site, &VALUES).await;
     });
 }
 
@@ -290,6 +397,46 @@ fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
         for node in REPLICAS {
             wait_for(async || site.stored(node, EVENTS, 0).entries.len(), |count| *count == 0).await;
         }
+    });
+}
+
+#[test]
+fn wrong_clock_of_a_coordinator_expires_no_committed_offset() {
+    simulate_one(9, Layout { properties: "offsets.retention.check.interval.ms=1000\n", ..FOUR }, async |site| {
+        fill(site, &[]).await;
+        until(async || site.commit("readers", EVENTS, 5).await).await;
+        for node in site.nodes() {
+            site.world().set_clock_error(node, MONTH_MS);
+            sleep(Duration::from_secs(3)).await;
+            site.world().set_clock_error(node, 0);
+            sleep(Duration::from_secs(3)).await;
+        }
+        assert_eq!(site.offset("readers", EVENTS).await, 5);
+        site.nodes().for_each(|node| site.world().set_clock_error(node, MONTH_MS));
+        sleep(Duration::from_secs(60)).await;
+        wait_for(async || site.offset("readers", EVENTS).await, |offset| *offset == -1).await;
+    });
+}
+
+#[test]
+fn clock_that_is_behind_writes_no_timestamp_that_expires_after_its_correction() {
+    simulate_one(9, Layout { properties: "offsets.retention.check.interval.ms=1000\n", ..FOUR }, async |site| {
+        site.create_topic(TOPIC, 1, &[("message.timestamp.type", "LogAppendTime")]).await;
+        site.place(EVENTS, &[2, 3, 4]).await;
+        until(async || site.commit("readers", EVENTS, 0).await).await;
+        sleep(Duration::from_secs(15)).await;
+        for node in site.nodes() {
+            site.world().set_clock_error(node, -MONTH_MS);
+            assert!(site.damage_of(node).await.clock_lag_ms > MONTH_MS - 60_000);
+            if node == 2 {
+                site.write(EVENTS, &VALUES).await;
+            }
+            until(async || site.commit("readers", EVENTS, node.into()).await).await;
+            site.world().set_clock_error(node, 0);
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(site.offset("readers", EVENTS).await, i64::from(node));
+        }
+        assert_eq!(site.read(EVENTS).await.values(), VALUES);
     });
 }
 

@@ -1,6 +1,7 @@
 //! The clusters of a run, and the clients that stay with them through all acts of a scenario.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -205,7 +206,11 @@ impl<'a> Stage<'a> {
         let home = self.home();
         home.wait_until_running().await;
         join_all(home.history().partitions().into_iter().map(|partition| home.check_replicas(partition))).await;
+        let topics: BTreeSet<_> = home.history().partitions().into_iter().map(|(topic, _)| topic).collect();
         for node in home.nodes() {
+            for topic in &topics {
+                home.check_now(node, topic).await;
+            }
             let report = home.damage_of(node).await;
             let has_right_count = self.has_had_damage.get() || report.repaired_segments == 0;
             assert!(report.damage.is_empty() && has_right_count, "node {node} reports {report:?}");

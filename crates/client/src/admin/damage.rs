@@ -39,6 +39,8 @@ pub struct BrokerChecks {
     pub repaired_segments: u64,
     /// By how much its clock is ahead of most others, if that keeps it from deleting by time.
     pub clock_lead: Option<Duration>,
+    /// By how much its clock is behind most others, if it uses their time instead.
+    pub clock_lag: Option<Duration>,
 }
 
 /// Consecutive records that one replica lacks. They are displayed with their place.
@@ -115,6 +117,7 @@ impl ClusterDamage {
             last_check_age: time_in(response.last_check_age_ms),
             repaired_segments: u64::try_from(response.repaired_segments).unwrap_or(0),
             clock_lead: time_in(response.clock_lead_ms),
+            clock_lag: time_in(response.clock_lag_ms),
         };
         self.brokers.insert(broker, checks);
         self.omitted += usize::try_from(response.omitted_entries).unwrap_or(0);
@@ -145,6 +148,7 @@ impl ClusterDamage {
         findings.extend((!damaged.is_empty()).then_some(Finding::ReplicasDamaged(damaged)));
         for (broker, checks) in &self.brokers {
             findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead { broker: *broker, lead }));
+            findings.extend(checks.clock_lag.map(|lag| Finding::ClockBehind { broker: *broker, lag }));
         }
         findings
     }

@@ -82,6 +82,13 @@ pub enum Finding {
         /// By how much.
         lead: Duration,
     },
+    /// The clock of a broker is far behind most others.
+    ClockBehind {
+        /// Its id.
+        broker: i32,
+        /// By how much.
+        lag: Duration,
+    },
     /// The loss of one rack would leave these partitions fewer replicas than `min.insync.replicas`, although other
     /// brokers would not.
     BadlySpread(AffectedPartitions),
@@ -201,6 +208,7 @@ impl Finding {
             Self::RecordsLost(_) => FindingCode::RecordsLost,
             Self::ReplicasDamaged(_) => FindingCode::ReplicaDamaged,
             Self::ClockAhead { .. } => FindingCode::ClockAhead,
+            Self::ClockBehind { .. } => FindingCode::ClockBehind,
             Self::BadlySpread(_) => FindingCode::RacksBadlyUsed,
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
@@ -231,6 +239,7 @@ impl Finding {
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
             | Self::ClockAhead { broker, .. }
+            | Self::ClockBehind { broker, .. }
             | Self::TransactionsUnknown { broker, .. }
             | Self::ShareGroupsUnknown { broker } => Subject::Brokers(std::slice::from_ref(broker)),
             Self::BrokersUnreachable { brokers, .. } => Subject::Brokers(brokers),
@@ -290,7 +299,7 @@ impl Finding {
             Self::ReplicasDamaged(_) => {
                 "The broker fetches them from another replica. Start all brokers of the partition, and check the disk."
             }
-            Self::ClockAhead { .. } => {
+            Self::ClockAhead { .. } | Self::ClockBehind { .. } => {
                 "Correct the clock that is wrong. Until then, this broker deletes nothing by time."
             }
             Self::BadlySpread(_) => "`dohle rebalance` spreads their replicas over the racks.",
@@ -352,6 +361,9 @@ impl fmt::Display for Finding {
             Self::ReplicasDamaged(records) => write!(f, "damaged records await their repair: {}", some_of(records)),
             Self::ClockAhead { broker, lead } => {
                 write!(f, "the clock of broker {broker} is {} ahead of most other brokers'", rounded_time(*lead))
+            }
+            Self::ClockBehind { broker, lag } => {
+                write!(f, "the clock of broker {broker} is {} behind most other brokers'", rounded_time(*lag))
             }
             Self::BadlySpread(partitions) => write!(f, "the loss of one rack would stop {partitions}"),
             Self::TransactionsStuck(transactions) => {

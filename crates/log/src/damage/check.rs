@@ -11,6 +11,7 @@ use dohle_model::{LeaderEpoch, Offset, TopicPartition};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, Fault};
 
+use super::derived_files::{DerivedFiles, RebuiltFiles};
 use super::{KnownDamage, overlap};
 use crate::error::ReadError;
 use crate::log_reader::LogReader;
@@ -70,6 +71,8 @@ pub struct SegmentCheck {
     scan: SegmentScan,
     known: KnownDamage,
     findings: ScanFindings,
+    /// `None` if only the batches are checked, or if some are corrupt: their repair writes the indexes anew.
+    derived: Option<DerivedFiles>,
 }
 
 impl SegmentCheck {
@@ -85,6 +88,7 @@ impl SegmentCheck {
             scan: scan_from(segment, 0)?.with_epochs(epochs),
             known,
             findings: ScanFindings::default(),
+            derived: None,
         })
     }
 
@@ -94,8 +98,8 @@ impl SegmentCheck {
         self.end_offset
     }
 
-    /// Verifies the next batches, about `bytes_max` bytes. Returns how many bytes it has passed, and 0 at the end.
-    /// Blocks.
+    /// Verifies the next batches, about `bytes_max` bytes. Returns how many bytes it has passed, and 0 at the end,
+    /// where it rebuilds an offset or time index that does not match. Blocks.
     ///
     /// # Errors
     /// Returns a shortage of memory, or that the segment has messages of the formats 0 and 1.
@@ -105,10 +109,19 @@ impl SegmentCheck {
             match self.scan.intact_batch()? {
                 Some(header) => {
                     self.findings.note_intact(&header, &self.known);
+                    if let Some(derived) = &mut self.derived {
+                        derived.note(self.scan.position(), &header);
+                    }
                     self.scan.advance(&header);
                 }
-                None => self.findings.corrupt.push(self.scan.skip_damage()?),
+                None => {
+                    self.derived = None;
+                    self.findings.corrupt.push(self.scan.skip_damage()?);
+                }
             }
+        }
+        if let Some(derived) = self.derived.as_mut().filter(|_| self.scan.is_at_end()) {
+            derived.mend_indexes(&self.segment)?;
         }
         Ok(self.scan.position() - start)
     }
@@ -134,20 +147,24 @@ impl PartitionLog {
         let segments = self.reader.segments.load();
         let Some(segment) = segments.iter().find(|segment| segment.next_offset() > from) else { return Ok(None) };
         let check = SegmentCheck::new(segment, self.reader.leader_epochs(), self.reader.known_damage())?;
-        Ok(Some(SegmentCheck { truncations: self.truncations, ..check }))
+        Ok(Some(SegmentCheck { truncations: self.truncations, derived: Some(DerivedFiles::of(segment)?), ..check }))
     }
 
-    /// Records the result of a check that has reached its end, unless the segment has changed meanwhile. Blocks.
+    /// Records the result of a check that has reached its end, unless the segment has changed meanwhile, and rebuilds
+    /// the derived files that do not match it. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn on_checked(&mut self, check: SegmentCheck) -> io::Result<()> {
-        let is_in_log = self.reader.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &check.segment));
-        if !is_in_log || check.truncations != self.truncations || !check.scan.is_at_end() {
-            return Ok(());
-        }
+    pub fn on_checked(&mut self, mut check: SegmentCheck) -> io::Result<RebuiltFiles> {
+        let segments = self.reader.segments.load_full();
+        let at = segments.iter().position(|segment| Arc::ptr_eq(segment, &check.segment));
+        let Some(at) = at.filter(|_| check.truncations == self.truncations && check.scan.is_at_end()) else {
+            return Ok(RebuiltFiles::default());
+        };
+        let derived = check.derived.take();
         let findings = check.finish(&self.topic_partition);
-        self.change_damage(|damage| findings.apply_to(damage))
+        self.change_damage(|damage| findings.apply_to(damage))?;
+        derived.map_or(Ok(RebuiltFiles::default()), |derived| self.mend_derived_files(&segments[..=at], &derived))
     }
 }
 

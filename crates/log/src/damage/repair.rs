@@ -340,9 +340,7 @@ impl PartitionLog {
         new.rename(FileRole::Current)?;
         segments[at] = new;
         self.reader.segments.store(Arc::new(segments));
-        if self.folder.disk.facts(&old.path("log"))?.is_some() {
-            keeper.keep(&self.folder, None, std::iter::once(old))?;
-        }
+        keeper.keep(&self.folder, None, std::iter::once(old))?;
         self.folder.sync()?;
         self.change_damage(|damage| findings.apply_to(damage))?;
         self.note_synced_segments();

@@ -33,12 +33,13 @@ impl LogLoader<'_> {
         self.synced.last().map_or(Offset(0), |last| last.next_offset)
     }
 
-    /// Whether an opened segment has less than when it was synced, or the same bytes with another end.
+    /// Whether an opened segment has less than when it was synced, or the same bytes with another end or with other
+    /// aborted transactions.
     pub(super) fn contradicts_checkpoint(&self, segment: &Segment, is_last: bool) -> bool {
         let Some(synced) = self.synced(segment.base_offset()) else { return false };
-        let has_other_end =
-            is_last && segment.size_bytes() == synced.size_bytes && segment.next_offset() > synced.next_offset;
-        segment.size_bytes() < synced.size_bytes || segment.aborted_count() < synced.aborted_count || has_other_end
+        let has_other_end = is_last && segment.next_offset() > synced.next_offset;
+        let differs = has_other_end || segment.aborted_checksum() != synced.aborted_checksum;
+        segment.size_bytes() < synced.size_bytes || (segment.size_bytes() == synced.size_bytes && differs)
     }
 
     /// Puts an empty segment in the place of each one that is missing before the last one, so that a repair has a
@@ -85,12 +86,12 @@ impl LogLoader<'_> {
 
     /// Whether the log keeps its start although the segments from `start` to `first` are missing.
     fn awaits_oldest_segments(&self, start: Offset, first: Offset) -> bool {
-        // Readers of a tiered log find them in the bucket.
-        let is_tiered = self.has_start_file || self.options.config.remote_storage_enable;
-        if first <= self.options.log_start_offset || is_tiered {
+        if first <= self.options.log_start_offset {
             return false;
         }
-        if !self.options.has_other_replicas {
+        // Readers of a tiered log find them in the bucket.
+        let is_tiered = self.has_start_file || self.options.config.remote_storage_enable;
+        if !self.options.has_other_replicas && !is_tiered {
             tracing::warn!(
                 topic_partition = %self.options.topic_partition,
                 first_offset = start.0,

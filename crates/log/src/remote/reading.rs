@@ -8,7 +8,7 @@ use dohle_model::{LeaderEpoch, Offset};
 
 use super::{Chunk, RemoteError, RemoteLog};
 use crate::error::ReadError;
-use crate::log_reader::{LogReader, LogSlice, ReadOptions, aborted_in, record_from_timestamp};
+use crate::log_reader::{LogReader, LogSlice, ReadOptions, read_aborted, record_from_timestamp};
 use crate::segment::Segment;
 use crate::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
@@ -67,7 +67,7 @@ impl LogReader {
         if !self.remote_log()?.find_aborted(range, segments[0].base_offset(), &mut found)? {
             let active = &segments[segments.len() - 1];
             active.check_unlocked(waiting).map_err(ReadError::of(active))?;
-            found.extend(aborted_in(segments, range, waiting).map_err(ReadError::of(&segments[0]))?);
+            found.extend(read_aborted(segments, range, waiting)?);
         }
         Ok(found)
     }

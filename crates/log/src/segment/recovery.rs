@@ -17,6 +17,7 @@ use crate::gaps::follows_gap;
 use crate::kept_aside::{self, QuarantinedData};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::TransactionIndex;
+use crate::verification::indexes::Indexes;
 use crate::waiting::Waiting;
 
 /// The distance between the entries of an index that is rebuilt while its segment is in use: Kafka's default.
@@ -199,7 +200,7 @@ impl Segment {
 
     /// Replaces the indexes of a sealed segment, which do not match its batches. Those of the active segment are in
     /// memory.
-    pub(super) fn rebuild_index(&self, waiting: Waiting) -> io::Result<()> {
+    pub(crate) fn rebuild_index(&self, waiting: Waiting) -> io::Result<()> {
         if waiting == Waiting::Never {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -207,6 +208,7 @@ impl Segment {
             return Ok(());
         }
         tracing::warn!(path = %self.path("index").display(), "an index does not match its segment; rebuilding it");
+        let size_bytes = self.size_bytes();
         let (mut offsets, mut times) = (Vec::new(), Vec::new());
         let (mut max_timestamp, mut bytes_since_entry) = ((-1, 0), 0);
         self.for_each_position(|batch| {
@@ -229,6 +231,10 @@ impl Segment {
             times.push(max_timestamp);
         }
         let mut inner = self.inner.write();
+        if !inner.index.is_sealed() || self.size_bytes() != size_bytes {
+            // The log has been truncated meanwhile.
+            return Ok(());
+        }
         if let Err(error) = inner.index.replace(offsets, times) {
             // The segment can still be read from its start.
             tracing::warn!(path = %self.path("index").display(), %error, "cannot write an index");
@@ -236,6 +242,14 @@ impl Segment {
         self.durable.store(false, Ordering::Release);
         inner.max_timestamp = (max_timestamp.0, self.base_offset.plus(i64::from(max_timestamp.1)));
         Ok(())
+    }
+
+    /// Opens the offset and time index of a sealed segment for a comparison with its batches. `None` for the active
+    /// segment, whose indexes are in memory.
+    pub(crate) fn open_indexes(&self) -> io::Result<Option<Indexes>> {
+        let inner = self.inner.read();
+        let open = || Indexes::open(&*self.folder.disk, &self.path("log"), self.base_offset, false);
+        inner.index.is_sealed().then(open).transpose()
     }
 
     /// Calls `see` with the position of every batch. Skips damaged ones.

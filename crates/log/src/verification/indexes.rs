@@ -17,6 +17,7 @@ const REBUILT: &str = "the next start rebuilds the index if this is the last seg
                        while the node is shut down";
 
 /// The entries of an index, read in order.
+#[derive(Debug)]
 struct Entries<const N: usize> {
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
@@ -99,7 +100,8 @@ impl<const N: usize> Entries<N> {
 }
 
 /// The indexes of a segment, as far as they match the batches seen so far.
-pub(super) struct Indexes {
+#[derive(Debug)]
+pub(crate) struct Indexes {
     base: Offset,
     offsets: Entries<OFFSET_ENTRY_BYTES>,
     times: Entries<TIME_ENTRY_BYTES>,
@@ -111,7 +113,7 @@ pub(super) struct Indexes {
 
 impl Indexes {
     /// Opens the indexes of the segment whose `.log` file is at `path`.
-    pub(super) fn open(disk: &dyn Disk, path: &Path, base: Offset, may_have_space: bool) -> io::Result<Self> {
+    pub(crate) fn open(disk: &dyn Disk, path: &Path, base: Offset, may_have_space: bool) -> io::Result<Self> {
         Ok(Self {
             base,
             offsets: Entries::open(disk, path.with_extension("index"), may_have_space)?,
@@ -123,13 +125,14 @@ impl Indexes {
     }
 
     /// Ends the comparison: nothing is known about the batches that follow.
-    pub(super) fn ignore(&mut self) {
+    pub(crate) fn ignore(&mut self) {
         self.offsets.stop();
         self.times.stop();
+        self.last_offset = None;
     }
 
     /// Compares the entries that belong to the next batch.
-    pub(super) fn note(&mut self, position: u64, header: &BatchHeader) -> io::Result<()> {
+    pub(crate) fn note(&mut self, position: u64, header: &BatchHeader) -> io::Result<()> {
         self.note_offset(position, header.last_offset())?;
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
         self.note_time(header.last_offset())
@@ -189,10 +192,13 @@ impl Indexes {
     }
 
     /// Returns what is wrong, after the last batch. `is_sealed` tells whether the indexes must be complete.
-    pub(super) fn finish(mut self, is_sealed: bool) -> io::Result<Vec<Finding>> {
+    pub(crate) fn finish(mut self, is_sealed: bool) -> io::Result<Vec<Finding>> {
         if self.offsets.current()?.is_some() {
             let at = self.offsets.entry_position();
             self.offsets.fail(at, "the entry points beyond the last batch");
+        } else if let Some((_, false)) = self.last_offset {
+            let at = self.offsets.entry_position().saturating_sub(OFFSET_ENTRY_BYTES as u64);
+            self.offsets.fail(at, "no batch ends at the offset of the entry");
         }
         if self.times.current()?.is_some() {
             let at = self.times.entry_position();

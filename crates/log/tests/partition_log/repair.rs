@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dohle_config::TopicConfig;
 use dohle_log::{
-    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError, RepairStep,
-    TruncationCause, Waiting,
+    DamageKind, IntactRecords, LogDirectory, MetaProperties, OpenOptions, PartitionLog, ReadError, RebuiltFiles,
+    RepairStep, TruncationCause, Waiting,
 };
 use dohle_model::{DirectoryId, LeaderEpoch, Offset, Uuid};
 use dohle_protocol::compression::Compression;
@@ -61,13 +61,16 @@ fn damage(log: &PartitionLog) -> Vec<(DamageKind, Range<i64>)> {
     log.reader().damage().into_iter().map(|it| (it.kind, it.offsets.start.0..it.offsets.end.0)).collect()
 }
 
-fn check(log: &mut PartitionLog) {
+/// Returns whether it has rebuilt a derived file.
+fn check(log: &mut PartitionLog) -> bool {
     let mut offset = Offset(0);
+    let mut has_rebuilt = false;
     while let Some(mut check) = log.begin_check(offset).unwrap() {
         while check.advance(1000).unwrap() > 0 {}
         offset = check.end_offset();
-        log.on_checked(check).unwrap();
+        has_rebuilt |= log.on_checked(check).unwrap() != RebuiltFiles::default();
     }
+    has_rebuilt
 }
 
 /// Asserts that reading fails exactly within the known holes, and returns nothing else than intact batches.
@@ -141,8 +144,8 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
 }
 
 #[test]
-fn damaged_start_of_a_leader_epoch_condemns_no_batch() {
-    for start in [24, 27, 33, 36, 39] {
+fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
+    for entry in ["2 24", "2 27", "2 33", "2 36", "2 39", "6 30"] {
         let disk = disk(1);
         let mut log = open(&disk);
         for batch in 0..20 {
@@ -150,11 +153,73 @@ fn damaged_start_of_a_leader_epoch_condemns_no_batch() {
             log.append_as_leader(&[&Sent::plain(3, 70).batch(batch)], epoch, NOW).remove(0).unwrap();
         }
         log.close().unwrap();
-        disk.replace_file(&path("leader-epoch-checkpoint"), format!("0\n2\n1 0\n2 {start}\n").as_bytes()).unwrap();
+        let file = path("leader-epoch-checkpoint");
+        let intact = disk.read_to_end(&file).unwrap();
+        disk.replace_file(&file, format!("0\n2\n1 0\n{entry}\n").as_bytes()).unwrap();
         let options = OpenOptions { clean_shutdown: true, recovery_point: Offset(60), ..options(&disk, config()) };
         let mut log = PartitionLog::open(options).unwrap();
+        assert_eq!(log.reader().has_wrong_last_epoch().unwrap(), entry == "6 30");
         check(&mut log);
-        assert_eq!(damage(&log), [], "epoch 2 begins at {start} instead of 30");
+        assert_eq!((damage(&log), disk.read_to_end(&file).unwrap()), (vec![], intact), "{entry}");
+    }
+}
+
+/// Has three aborted transactions in its sealed segment, and one in the active one.
+fn with_aborted_transactions(disk: &Arc<SimulatedDisk>) -> PartitionLog {
+    let config = TopicConfig { index_interval_bytes: 1, ..config() };
+    let mut log = PartitionLog::open(options(disk, config)).unwrap();
+    for sequence in 0..4 {
+        if sequence == 3 {
+            log.roll(NOW).unwrap();
+        }
+        let timestamp = NOW + i64::from(sequence);
+        let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
+        batch.record(timestamp, None, Some(b"value"), &[]);
+        let marker = TransactionMarker { is_commit: false, coordinator_epoch: 1 }.encode(7, 0, timestamp);
+        for bytes in [batch.build(), marker] {
+            let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
+            log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
+        }
+    }
+    log
+}
+
+#[test]
+fn check_rebuilds_each_index_that_is_missing_or_has_a_flipped_bit() {
+    let names = [(0, "index"), (0, "timeindex"), (0, "txnindex"), (6, "txnindex")];
+    for name in names.map(|(base, suffix)| format!("{base:020}.{suffix}")) {
+        let file = path(&name);
+        let healthy = disk(1);
+        assert!(!check(&mut with_aborted_transactions(&healthy)), "nothing is damaged");
+        let intact = healthy.read_to_end(&file).unwrap();
+        for byte in (0..intact.len()).map(Some).chain([None]) {
+            let disk = disk(1);
+            let mut log = with_aborted_transactions(&disk);
+            match byte {
+                Some(byte) => disk.flip_bit(&file, byte),
+                None => disk.remove_file(&file).unwrap(),
+            }
+            // A timestamp is also right for the marker that follows its record.
+            let is_harmless = name.ends_with("timeindex") && byte.is_some_and(|byte| byte % 12 == 11);
+            assert!(check(&mut log) || is_harmless, "{name} {byte:?}");
+            assert!(!check(&mut log), "{name} {byte:?}");
+            assert!(!name.ends_with("txnindex") || disk.read_to_end(&file).unwrap() == intact, "{name} {byte:?}");
+        }
+    }
+}
+
+#[test]
+fn start_rebuilds_an_index_of_aborted_transactions_with_a_flipped_bit() {
+    for file in [0, 6].map(|base| path(&format!("{base:020}.txnindex"))) {
+        for byte in 0..34 {
+            let disk = disk(1);
+            with_aborted_transactions(&disk).close().unwrap();
+            let intact = disk.read_to_end(&file).unwrap();
+            disk.flip_bit(&file, byte);
+            let options = OpenOptions { clean_shutdown: true, has_current_segments: true, ..options(&disk, config()) };
+            let log = PartitionLog::open(options).unwrap();
+            assert_eq!((damage(&log), disk.read_to_end(&file).unwrap()), (vec![], intact), "byte {byte}");
+        }
     }
 }
 
@@ -298,21 +363,10 @@ fn aborted_records_stay_hidden_if_their_index_or_their_marker_is_lost() {
 #[test]
 fn flipped_bit_in_the_offset_index_reveals_no_aborted_record() {
     let disk = disk(1);
-    let config = TopicConfig { index_interval_bytes: 1, ..config() };
-    let mut log = PartitionLog::open(options(&disk, config)).unwrap();
-    for sequence in 0..4 {
-        let mut batch = BatchBuilder::new(Compression::None).producer(7, 0, sequence).transactional();
-        batch.record(NOW, None, Some(b"value"), &[]);
-        let marker = TransactionMarker { is_commit: false, coordinator_epoch: 1 }.encode(7, 0, NOW);
-        for bytes in [batch.build(), marker] {
-            let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).unwrap();
-            log.append_as_leader(&[&batch], LeaderEpoch(3), NOW).remove(0).unwrap();
-        }
-    }
-    log.roll(NOW).unwrap();
+    let log = with_aborted_transactions(&disk);
     let index = path("00000000000000000000.index");
     let intact = disk.read_to_end(&index).unwrap();
-    assert!(intact.len() >= 48);
+    assert!(intact.len() >= 40);
     for bit in 0..intact.len() * 8 {
         let mut bytes = intact.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);

@@ -265,6 +265,11 @@ impl HostedDirectory {
         }
     }
 
+    /// Lets [`Self::report_unreadable`] report each segment anew, after a repair.
+    pub(crate) fn forget_unreadable(&self) {
+        self.unreadable.lock().clear();
+    }
+
     /// Logs that a segment cannot be read, and has it checked: once, however many readers ask for it.
     pub(crate) fn report_unreadable(&self, partition: &Partition, file: &Path, error: &io::Error) {
         if !self.unreadable.lock().insert(file.to_owned()) {

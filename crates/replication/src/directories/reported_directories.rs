@@ -11,7 +11,8 @@
 //! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
 //!   elected until it is repaired.
 //! - A last leader that has lost the end of its log stays in [`DirectoryId::LOST`] until all other replicas run, so
-//!   that the election compares all logs.
+//!   that the election compares all logs. In a cluster without eligible leader replicas, it stays there until an
+//!   unclean election.
 //!
 //! Otherwise, a replica is withdrawn only while others are in sync. The last one can still serve what it has.
 
@@ -58,15 +59,18 @@ impl Partition {
         self.has_lost_end() || (self.reader().log_end_offset() == Offset(0) && had_records())
     }
 
-    /// Whether this replica would be elected as the last leader, while one that is down may have what it has lost.
+    /// Whether this replica would be elected as the last leader, while another one may have what it has lost.
     fn awaits_other_replicas(&self, local: BrokerId, image: &PartitionImage, cluster: &Image) -> bool {
-        let is_down = |id: &BrokerId| *id != local && cluster.broker(*id).is_some() && !cluster.is_active(*id);
-        image.last_known_elr == [local]
-            && image.isr.is_empty()
-            && image.eligible_leader_replicas.is_empty()
-            && image.replicas.iter().any(is_down)
-            && self.may_have_lost_end()
-            && !self.config().unclean_leader_election_enable
+        let mut others = image.replicas.iter().filter(|id| **id != local && cluster.broker(**id).is_some());
+        if image.leader.is_some() || self.config().unclean_leader_election_enable {
+            false
+        } else if image.isr == [local] {
+            // Without eligible leader replicas, only an unclean election compares the logs.
+            others.next().is_some() && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
+        } else {
+            // An eligible replica may yet turn out to have lost its end, too.
+            image.last_known_elr == [local] && others.any(|id| !cluster.is_active(*id)) && self.may_have_lost_end()
+        }
     }
 
     /// The directory to report for this replica of the broker `local`.

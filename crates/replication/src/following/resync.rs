@@ -133,6 +133,7 @@ impl Partition {
         if has_later_epoch || progress.fetch_offset() != fetched.offset {
             return Err(FollowingError::Overtaken);
         }
+        self.count_resync(fetched.records.len());
         let (mut copy, leader_start) = (resync.copy.lock(), fetched.bounds.log_start_offset);
         let stored = self.store_in_copy(&mut copy, &folder, fetched, progress.is_copying());
         let required_end = fetched.bounds.high_watermark.max(self.reader().log_end_offset()).max(resync.end_min);

@@ -307,7 +307,7 @@ impl ReplicaManager {
             }
             StartError::Log { topic_partition: topic_partition.clone(), source }
         })?;
-        Ok(Partition::new(
+        let partition = Partition::new(
             topic_partition.clone(),
             Arc::clone(config),
             log,
@@ -315,7 +315,9 @@ impl ReplicaManager {
             ChosenDirectory::new(self.shared_directories(), directory),
             self.traffic().of(topic_id, &topic_partition.topic),
             Arc::clone(environment),
-        ))
+        );
+        partition.check_last_epoch();
+        Ok(partition)
     }
 
     /// Checks that no other partition uses the folder of `topic_partition`, which has the topic id `found`. On a disk

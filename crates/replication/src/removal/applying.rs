@@ -67,6 +67,10 @@ impl<'a> Remover<'a> {
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
+            Removal::LostUpload { end } => {
+                let removed = log.keep_uploaded_segments(end, self.required_keeper()?).map_err(halfway)?;
+                self.delete_later(removed);
+            }
             Removal::Compaction(compacted) => self.replace_segments(log, compacted)?,
             Removal::DeleteRecords { start }
             | Removal::RemoteRetention { start }

@@ -1,21 +1,27 @@
 //! Compares this broker's clock with those of other brokers. One that is far ahead would expire records that its
-//! followers then delete, too.
+//! followers then delete, too. One that is far behind would write timestamps that expire as soon as it is corrected.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use dohle_model::BrokerId;
+use dohle_seams::WallClock;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::directories::hosted_directory::SharedState;
 use crate::partition::Partition;
 use crate::replica_manager::ReplicaManager;
 
-/// A clock is far ahead beyond this, in milliseconds.
+/// A clock is far ahead or far behind beyond this, in milliseconds.
 const SKEW_MAX_MS: i64 = 5 * 60 * 1000;
 /// How long a comparison holds, unless this clock jumps.
 const VALIDITY: Duration = Duration::from_secs(60);
+/// How often a broker looks whether the last comparison still holds.
+pub(crate) const COMPARISON_CHECK: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How many other brokers are asked.
 const ASKED_MAX: usize = 5;
@@ -24,41 +30,99 @@ const ASKED_MAX: usize = 5;
 #[derive(Debug, Default)]
 pub(crate) struct Clocks {
     last: Mutex<Option<Comparison>>,
+    /// The last time on which most clocks have agreed, this one counted. Producers read it, so it takes no lock.
+    majority: ArcSwapOption<Reading>,
     comparing: tokio::sync::Mutex<()>,
 }
 
-/// Times in milliseconds since 1970.
+/// What a clock has shown at an instant, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    at: Instant,
+    time_ms: i64,
+}
+
+impl Reading {
+    fn of(time_ms: i64) -> Self {
+        Self { at: Instant::now(), time_ms }
+    }
+
+    /// What the clock shows now, unless it has jumped.
+    fn now_ms(self) -> i64 {
+        self.time_ms.saturating_add(i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX))
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Comparison {
-    at: Instant,
-    own_ms: i64,
+    own: Reading,
     /// The time that most other clocks did not exceed. `None` if no broker has ever answered.
-    others_ms: Option<i64>,
-    /// Whether there are other brokers, and all have been down since the start. A wrong clock is likeliest then.
+    others: Option<Reading>,
+    /// Whether there are other brokers, all are down, and none has ever answered. A wrong clock is likeliest then.
     awaits_others: bool,
+    /// What the log has last said.
+    verdict: Verdict,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Right,
+    Unknown,
+    Ahead,
+    Behind,
 }
 
 impl Comparison {
-    fn elapsed_ms(self) -> i64 {
-        i64::try_from(self.at.elapsed().as_millis()).unwrap_or(i64::MAX)
-    }
-
-    fn others_now_ms(self) -> Option<i64> {
-        self.others_ms.map(|others_ms| others_ms.saturating_add(self.elapsed_ms()))
-    }
-
     fn is_current(self, now_ms: i64) -> bool {
-        let jump_ms = now_ms.saturating_sub(self.own_ms).saturating_sub(self.elapsed_ms());
-        !self.awaits_others && self.at.elapsed() < VALIDITY && jump_ms.saturating_abs() < SKEW_MAX_MS
+        self.others.is_some() && self.own.at.elapsed() < VALIDITY && agree(now_ms, self.own.now_ms())
     }
+}
+
+fn agree(a_ms: i64, b_ms: i64) -> bool {
+    a_ms.saturating_sub(b_ms).saturating_abs() <= SKEW_MAX_MS
+}
+
+/// By how much the first time is later than the second one, if that is far.
+fn far_later(later_ms: i64, earlier_ms: i64) -> Option<Duration> {
+    let distance_ms = later_ms.saturating_sub(earlier_ms);
+    (distance_ms > SKEW_MAX_MS).then(|| Duration::from_millis(distance_ms.unsigned_abs()))
 }
 
 impl Clocks {
     /// By how much `now_ms` is ahead of most other brokers' clocks, if that is far.
-    pub(crate) fn lead_of(&self, now_ms: i64) -> Option<Duration> {
-        let lead_ms = now_ms.saturating_sub((*self.last.lock())?.others_now_ms()?);
-        (lead_ms > SKEW_MAX_MS).then(|| Duration::from_millis(lead_ms.unsigned_abs()))
+    fn lead_of(&self, now_ms: i64) -> Option<Duration> {
+        far_later(now_ms, (*self.last.lock())?.others?.now_ms())
     }
+
+    /// By how much `now_ms` is behind the clocks of most brokers, if that is far.
+    fn lag_of(&self, now_ms: i64) -> Option<Duration> {
+        far_later(self.majority.load().as_ref()?.now_ms(), now_ms)
+    }
+
+    fn corrected(&self, now_ms: i64) -> i64 {
+        let lag_ms = self.lag_of(now_ms).map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
+        now_ms.saturating_add(lag_ms)
+    }
+}
+
+/// The clock of [`ReplicaManager::timestamp_ms`].
+#[derive(Debug)]
+struct TimestampClock {
+    own: Arc<dyn WallClock>,
+    shared: Arc<SharedState>,
+}
+
+impl WallClock for TimestampClock {
+    fn now_ms(&self) -> i64 {
+        self.shared.clocks.corrected(self.own.now_ms())
+    }
+}
+
+/// The time with which more than half of the given ones agree, if there are several.
+fn majority_of(times_ms: &[i64]) -> Option<i64> {
+    let median_ms = upper_median(times_ms.to_vec())?;
+    let count = times_ms.iter().filter(|time_ms| agree(**time_ms, median_ms)).count();
+    (count >= 2 && 2 * count > times_ms.len()).then_some(median_ms)
 }
 
 /// The time that more than half of the given ones do not exceed.
@@ -87,25 +151,66 @@ impl ReplicaManager {
         others.sort_by_key(|id| (*id < own, *id));
         let deadline = Instant::now() + ANSWER_MAX;
         let asked = others.into_iter().take(ASKED_MAX).map(|id| self.peers().time_ms(id, deadline));
-        let answered = upper_median(join_all(asked).await.into_iter().flatten().collect());
-        let others_ms = answered.or(last.and_then(Comparison::others_now_ms)).filter(|_| !is_alone);
-        let was_ahead =
-            last.is_some_and(|it| it.others_ms.is_some_and(|others_ms| it.own_ms - others_ms > SKEW_MAX_MS));
-        let awaits_others = are_all_down && last.is_none_or(|last| last.awaits_others);
-        if awaits_others && last.is_none() {
-            tracing::warn!(
-                "no other broker runs to compare clocks with; until one does, no replicated log expires by time"
-            );
+        let mut times_ms: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let answered = upper_median(times_ms.clone()).map(Reading::of);
+        let others = answered.or(last.and_then(|last| last.others)).filter(|_| !is_alone);
+        let own = Reading::of(clock.now_ms());
+        times_ms.push(own.time_ms);
+        let majority = majority_of(&times_ms);
+        if majority.is_some() || is_alone {
+            clocks.majority.store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
         }
-        *clocks.last.lock() = Some(Comparison { at: Instant::now(), own_ms: clock.now_ms(), others_ms, awaits_others });
-        match self.clock_lead() {
-            Some(lead) if !was_ahead => tracing::error!(
-                ahead_seconds = lead.as_secs(),
+        let awaits_others = are_all_down && others.is_none();
+        let said = last.map_or(Verdict::Right, |last| last.verdict);
+        *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict: said });
+        // When a whole cluster starts, one broker is the first.
+        let verdict = self.report_clock(said, awaits_others && last.is_some_and(|last| last.awaits_others));
+        *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict });
+    }
+
+    /// Logs what the last comparison has shown, unless that was `said` already.
+    fn report_clock(&self, said: Verdict, is_unknown: bool) -> Verdict {
+        let (verdict, distance) = match (self.clock_lead(), self.clock_lag()) {
+            (Some(lead), _) => (Verdict::Ahead, lead),
+            (None, Some(lag)) => (Verdict::Behind, lag),
+            (None, None) => (if is_unknown { Verdict::Unknown } else { Verdict::Right }, Duration::ZERO),
+        };
+        match verdict {
+            _ if verdict == said => {}
+            Verdict::Right => tracing::info!("this broker's clock is in doubt no longer"),
+            Verdict::Unknown => tracing::warn!(
+                "no other broker runs to compare clocks with; until one does, no replicated log expires by time"
+            ),
+            Verdict::Ahead => tracing::error!(
+                ahead_seconds = distance.as_secs(),
                 "this broker's clock is far ahead of most other brokers'; it deletes nothing by time until they agree"
             ),
-            None if was_ahead => tracing::info!("this broker's clock agrees with the other brokers' again"),
-            _ => {}
+            Verdict::Behind => tracing::error!(
+                behind_seconds = distance.as_secs(),
+                "this broker's clock is far behind most other brokers'; it uses their time for timestamps, and deletes \
+                 nothing by time until they agree"
+            ),
         }
+        verdict
+    }
+
+    /// The time for the timestamps of records, in milliseconds since 1970: that of this broker's clock, unless that is
+    /// far behind most others.
+    #[must_use]
+    pub fn timestamp_ms(&self) -> i64 {
+        self.shared().clocks.corrected(self.environment().clock.now_ms())
+    }
+
+    /// A clock that shows [`Self::timestamp_ms`].
+    #[must_use]
+    pub fn timestamp_clock(&self) -> Arc<dyn WallClock> {
+        Arc::new(TimestampClock { own: Arc::clone(&self.environment().clock), shared: Arc::clone(self.shared()) })
+    }
+
+    /// By how much this broker's clock is behind most other brokers', if it uses their time instead.
+    #[must_use]
+    pub fn clock_lag(&self) -> Option<Duration> {
+        self.shared().clocks.lag_of(self.environment().clock.now_ms())
     }
 
     /// By how much this broker's clock is ahead of most other brokers', if that keeps it from deleting by time.
@@ -121,7 +226,11 @@ impl Partition {
     pub fn trusts_time(&self, now_ms: i64) -> bool {
         let clocks = &self.directory().shared.clocks;
         let awaits_others = clocks.last.lock().is_some_and(|last| last.awaits_others);
-        clocks.lead_of(now_ms).is_none() && (!awaits_others || self.is_sole_replica.load(Ordering::Relaxed))
+        // The others may be the ones that are wrong.
+        let is_behind = clocks.lag_of(self.environment.clock.now_ms()).is_some();
+        clocks.lead_of(now_ms).is_none()
+            && !is_behind
+            && (!awaits_others || self.is_sole_replica.load(Ordering::Relaxed))
     }
 }
 
@@ -134,5 +243,15 @@ mod tests {
         assert_eq!(upper_median(vec![]), None);
         assert_eq!(upper_median(vec![100, 5]), Some(100));
         assert_eq!(upper_median(vec![100, 5, 6]), Some(6));
+    }
+
+    #[test]
+    fn majority_takes_two_clocks_that_agree() {
+        const DAY_MS: i64 = 24 * 3_600_000;
+        assert_eq!(majority_of(&[5]), None);
+        assert_eq!(majority_of(&[5, DAY_MS]), None);
+        assert_eq!(majority_of(&[5, 6]), Some(6));
+        assert_eq!(majority_of(&[DAY_MS, 5, DAY_MS + 1]), Some(DAY_MS));
+        assert_eq!(majority_of(&[5, 6, DAY_MS, DAY_MS]), None);
     }
 }

@@ -135,11 +135,12 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             still(compacted.offsets().end <= offsets.high_watermark)?;
             Ok(Disposal::Delete)
         }
-        Removal::Upload { end } => {
+        Removal::Upload { end } | Removal::LostUpload { end } => {
             still(replica.was_tiered)?;
             still(config.remote_storage_enable && !config.remote_log_copy_disable)?;
             only_committed(end)?;
-            Ok(Disposal::Delete)
+            let is_due = matches!(removal, Removal::Upload { .. });
+            Ok(if is_due { Disposal::Delete } else { Disposal::SetAside(TruncationCause::Replacement) })
         }
         Removal::RemoteRetention { start } => {
             still(is_leader)?;

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dohle_log::{CheckProgress, SegmentCheck};
+use dohle_log::{CheckProgress, RebuiltFiles, SegmentCheck};
 use dohle_model::Offset;
 use dohle_seams::{Fault, OffloadExt};
 use tokio::time::{Instant, sleep};
@@ -162,10 +162,23 @@ pub(super) async fn on_disk<T: Send + 'static>(
 }
 
 impl Partition {
+    /// Has the last segment checked at once if its leader epoch is in doubt, which cannot wait for its turn. Blocks.
+    pub(crate) fn check_last_epoch(&self) {
+        // A segment that cannot be read is checked when a reader needs it.
+        if self.reader().has_wrong_last_epoch().unwrap_or(false) {
+            self.suspect_damage(self.reader().log_end_offset().plus(-1));
+        }
+    }
+
     fn on_checked(&self, check: SegmentCheck) {
         let _operation = self.directory().operation();
-        if let Some(Err(error)) = self.with_open_log(|log| log.on_checked(check)) {
-            self.fail(&error);
+        let rebuilt = self.with_open_log(|log| log.on_checked(check)).transpose().inspect_err(|error| self.fail(error));
+        let rebuilt = rebuilt.ok().flatten().unwrap_or_default();
+        if rebuilt != RebuiltFiles::default() {
+            self.count_repair();
+        }
+        if rebuilt.has_leader_epochs {
+            self.request_check(Offset(0)..self.reader().log_end_offset());
         }
         self.note_damage();
     }

@@ -4,14 +4,18 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_log::{DamageKind, DamagedSegment, RepairPlan, RepairStep, RepairedSegment};
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
+use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::FetchRepairResponse;
+use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+use dohle_protocol::record_filter::without_records;
+use dohle_protocol::transactions::TransactionCheck;
+use dohle_protocol::validation::ValidatedBatch;
 use dohle_seams::Backoff;
 use tokio::time::timeout;
 
@@ -23,6 +27,7 @@ use crate::partition::Partition;
 use crate::removal::{Removal, RemovalError};
 use crate::replica_manager::ReplicaManager;
 use crate::traffic::rate_limit::RateLimit;
+use crate::{AppendCompletion, RequiredAcks};
 
 /// The pauses between the rounds while damage remains.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -118,9 +123,9 @@ impl ReplicaManager {
             diagnosis.better_leaders = healthy.iter().chain(&sources.absent).copied().collect();
             if !is_compacted {
                 repairable.extend(survey(&partition, &segments, &mut sources, &mut diagnosis).await?);
-            } else if healthy.is_empty() {
+            } else if healthy.is_empty() && placed.leader == Some(self.node_id()) {
+                // Only the leader gives up records. The others then copy its log, so that all end up equal.
                 diagnosis.lost = holes;
-                partition.end_resync_for_repair();
             } else {
                 diagnosis.obstacle = self.copy_anew(&partition, placed, answers).await.err().map(str::to_owned);
             }
@@ -146,7 +151,9 @@ impl ReplicaManager {
         let of_leader = answers.iter().find(|(id, answer)| Some(*id) == placed.leader && !answer.has_damage);
         let Some((_, leaders)) = of_leader else {
             partition.end_resync_for_repair();
-            return Err("a compacted log is copied anew once a healthy replica leads");
+            return Err(
+                "a compacted log is copied anew once a healthy replica leads, or its leader's loss is accepted",
+            );
         };
         if partition.is_resyncing() {
             return Ok(());
@@ -371,9 +378,22 @@ impl Partition {
             last_offset = offsets.end.0 - 1,
             "gave up damaged offsets, as an operator has decided or because all other replicas have a gap there"
         );
+        if offsets.end >= self.reader().log_end_offset() {
+            self.append_empty_batch();
+        }
         self.wake_watchers();
         self.note_damage();
         Ok(())
+    }
+
+    /// A reader only passes a gap when it gets the batch behind it. Has no effect unless this replica leads.
+    fn append_empty_batch(&self) {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.record(self.environment.clock.now_ms(), None, None, &[]);
+        let header = BatchHeader::decode(&builder.build()).expect("built here");
+        let batch = ValidatedBatch::own(without_records(&header), TransactionCheck::Nothing).expect("built here");
+        self.enqueue_append(batch, RequiredAcks::Leader, &AppendCompletion::new(1), 0, None);
+        self.drain_appends_of_others();
     }
 
     /// Seals and syncs a damaged segment, so that it can be replaced. Blocks.
@@ -404,7 +424,7 @@ impl Partition {
             Err(RemovalError::Outdated | RemovalError::Forbidden(_)) => return Err(RepairError::Outdated),
             Err(RemovalError::Storage(error)) => return Err(error.into()),
         }
-        self.repairs().repaired_segments.fetch_add(1, Ordering::Relaxed);
+        self.count_repair();
         self.wake_watchers();
         Ok(())
     }

@@ -10,8 +10,11 @@ use dohle_model::{BrokerId, Offset, TopicPartition};
 use dohle_protocol::ErrorCode;
 
 use crate::directories::hosted_directory::HostedDirectory;
-use crate::partition::Partition;
+use crate::partition::{Partition, Role};
 use crate::replica_manager::ReplicaManager;
+
+const NO_LEADER: &str =
+    "the partition has no leader; if that lasts while all its replicas run, an unclean election chooses the best log";
 
 /// What can become of records that a replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +105,7 @@ impl ReplicaManager {
         Some(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
     }
 
-    /// The number of segments that repairs have replaced since the start.
+    /// The number of segments that were repaired since the start, or whose derived files were.
     #[must_use]
     pub fn repaired_segments(&self) -> u64 {
         self.shared().repairs.repaired_segments.load(Ordering::Relaxed)
@@ -130,7 +133,10 @@ impl Partition {
             match damage.kind {
                 DamageKind::Accepted => {}
                 DamageKind::Reused => add(start..end, &Prospect::Reused),
-                DamageKind::LostEnd => add(start..end, &Prospect::Repair { obstacle: None }),
+                DamageKind::LostEnd => {
+                    let has_no_leader = matches!(*self.role.read(), Role::Idle);
+                    add(start..end, &Prospect::Repair { obstacle: has_no_leader.then(|| NO_LEADER.to_owned()) });
+                }
                 DamageKind::Unreadable => {
                     for offsets in diagnosis.lost.iter().filter(|offsets| offsets.start < end) {
                         add(start..offsets.start, &repair);

@@ -202,6 +202,20 @@ impl SimulatedDisk {
         }
     }
 
+    /// Returns a disk with the present content of this one, as a snapshot of a virtual machine has it.
+    #[must_use]
+    pub fn snapshot(&self) -> Arc<Self> {
+        let state = self.state.lock();
+        let copy = |inode: &SharedInode| {
+            let content = inode.lock().content.clone();
+            Arc::new(Mutex::new(Inode { durable: content.clone(), content, ..Inode::default() }))
+        };
+        let files: Files = state.files.iter().map(|(path, inode)| (path.clone(), copy(inode))).collect();
+        let directories = state.directories.clone();
+        let state = State { durable_files: files.clone(), files, directories, ..State::default() };
+        Arc::new(Self { state: Arc::new(Mutex::new(state)), randomness: SeededRandomness::new(self.randomness.next()) })
+    }
+
     /// Limits the total size of all files. A full disk has no room for new files and longer
     /// names either. `None` removes the limit.
     pub fn set_capacity_bytes(&self, capacity_bytes: Option<usize>) {

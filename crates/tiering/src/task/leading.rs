@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use dohle_bucket::{BucketError, Version};
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::Removal;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{Backlog, ReplicaTask, wants_uploads};
+use super::{Backlog, ReplicaTask, local_removal, wants_uploads};
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, Retention, SegmentId};
 use crate::removal::{BucketRemoval, ManifestChange, change_manifest};
@@ -118,7 +117,9 @@ impl ReplicaTask {
         // None of these steps holds up the others if it fails.
         let expired_end = self.locally_expired_end().await;
         let uploaded = self.upload_next(leadership).await;
-        if let Ok(Some(expired_end)) = expired_end {
+        if let Ok(expired_end) = expired_end
+            && (expired_end.is_some() || !self.partition.lost_segment_ends().is_empty())
+        {
             self.delete_uploaded(leadership, expired_end).await?;
         }
         let deleted = self.delete_garbage(leadership).await;
@@ -133,15 +134,15 @@ impl ReplicaTask {
         Ok(if leadership.garbage.is_empty() { Backlog::None } else { Backlog::More })
     }
 
-    /// Deletes the local segments before `expired_end` that the manifest lists.
-    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Offset) -> Result<(), TieringError> {
+    /// Removes the local segments that the manifest lists, if they are before `expired_end` or have lost records.
+    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Option<Offset>) -> Result<(), TieringError> {
         // After a write has failed, nobody knows what the manifest lists.
         let Some(claim) = &leadership.claim else { return Ok(()) };
-        let end = claim.summary.offsets.end.min(expired_end);
+        let uploaded_end = claim.summary.offsets.end;
         let epoch = leadership.epoch;
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
-            is_current.then(|| Removal::Upload { end: end.min(partition.high_watermark()) })
+            local_removal(partition, uploaded_end, expired_end).filter(|_| is_current)
         })
         .await
     }

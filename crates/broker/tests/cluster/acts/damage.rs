@@ -30,26 +30,33 @@ pub(crate) enum Damage {
     Stopped,
     /// One node loses bits and files after a crash.
     Crashed,
-    /// The clock of one node is a month ahead for some seconds.
+    /// The clock of one node is a month ahead or behind for some seconds.
     Clock,
+    /// One node continues from a snapshot of its disk that is some seconds old.
+    OldDisk,
 }
 
 impl Damage {
-    const NAMES: [(Self, &'static str); 4] =
-        [(Self::Running, "running"), (Self::Stopped, "stopped"), (Self::Crashed, "crashed"), (Self::Clock, "clock")];
+    const NAMES: [(Self, &'static str); 5] = [
+        (Self::Running, "running"),
+        (Self::Stopped, "stopped"),
+        (Self::Crashed, "crashed"),
+        (Self::Clock, "clock"),
+        (Self::OldDisk, "old-disk"),
+    ];
 
     pub(super) async fn carry_out(self, stage: &Stage<'_>) {
         let site = stage.home();
         let mut victims = Vec::new();
         for partition in site.history().partitions() {
             // Their records may go at any time, on each replica at another one.
-            let is_tiered = stage.may_be_tiered(partition.0);
-            if !is_tiered && !matches!(site.model(partition, |model| model.policy), Policy::Ms(_)) {
+            if !matches!(site.model(partition, |model| model.policy), Policy::Ms(_)) {
                 victims.push((partition, site.wait_until_in_sync(partition).await, site.read(partition).await.start));
             }
         }
         let struck = match self {
             Self::Clock => return wrong_clock(site).await,
+            Self::OldDisk => return old_disk(stage).await,
             Self::Crashed => vec![site.any_node()],
             Self::Running | Self::Stopped => site.shuffled_nodes(),
         };
@@ -57,7 +64,7 @@ impl Damage {
         match self {
             Self::Stopped => stop_all(site).await,
             Self::Crashed => site.kill(struck[0]),
-            Self::Running | Self::Clock => {}
+            Self::Running | Self::Clock | Self::OldDisk => {}
         }
         for (partition, replicas, start) in &victims {
             let nodes: Vec<_> = struck.iter().copied().filter(|node| replicas.contains(node)).collect();
@@ -83,7 +90,8 @@ impl Damage {
         }
         for (partition, ..) in &victims {
             site.check_replicas(*partition).await;
-            if site.model(*partition, |model| model.policy == Policy::Unlimited && model.start_max() == 0) {
+            let is_whole = site.model(*partition, |model| model.policy == Policy::Unlimited && model.start_max() == 0);
+            if is_whole && !stage.may_be_tiered(partition.0) {
                 check_replicas_are_equal(&site.world(), &format!("{}-{}", partition.0, partition.1));
             }
         }
@@ -131,8 +139,9 @@ impl Damage {
         let first = if is_compacted || self == Self::Crashed { CHECKED_FROM } else { 0 };
         let in_header = Wound::Flip(position_in(first..BatchHeader::SIZE_BYTES as u64));
         let flip = site.pick(&[in_header, Wound::Flip(position_in(first..size))]);
+        let index = Wound::FlipIndex(site.pick(&["index", "timeindex", "txnindex"]));
         if self == Self::Running {
-            return flip;
+            return site.pick(&[flip, flip, flip, flip, index, Wound::LostAborted]);
         }
         let cut = Wound::Cut(site.pick(&[0, position_in(0..size)]));
         site.pick(&[
@@ -144,6 +153,7 @@ impl Damage {
             Wound::LostFile,
             Wound::LostSegment,
             Wound::LostAborted,
+            index,
             Wound::LostFolder,
         ])
     }
@@ -159,7 +169,7 @@ fn lost_offsets(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound) -> R
         // It may begin with a batch that contains the log start offset.
         Wound::LostFile | Wound::LostSegment if segment[0].offsets == batches[0].offsets => 0..segment_end,
         Wound::LostFile | Wound::LostSegment => segment[0].offsets.start..segment_end,
-        Wound::LostAborted => 0..0,
+        Wound::LostAborted | Wound::FlipIndex(_) => 0..0,
         Wound::LostFolder => 0..i64::MAX,
     }
 }
@@ -184,10 +194,40 @@ async fn interrupt_repairs(site: &Site<'_>, topics: &BTreeSet<&str>) {
     site.start(node).await;
 }
 
+async fn old_disk(stage: &Stage<'_>) {
+    let site = stage.home();
+    // A sole controller that goes back in time is a restored backup, which takes an operator.
+    let first = if site.layout.controllers > 1 { 1 } else { 2 };
+    let nodes: Vec<_> = site.nodes().filter(|node| *node >= first).collect();
+    if nodes.is_empty() {
+        return;
+    }
+    let node = site.pick(&nodes);
+    let machine = site.machine(node);
+    let is_clean = site.below(2) == 0;
+    if is_clean {
+        site.stop(node).await;
+    }
+    let snapshot = site.world().disk(machine).snapshot();
+    if is_clean {
+        site.start(node).await;
+    }
+    stage.work_during(site, sleep(Duration::from_secs(3))).await;
+    // Until then, its disk may have the only copy of a record.
+    for partition in site.history().partitions() {
+        site.wait_until_in_sync(partition).await;
+    }
+    site.count("old disks", 1);
+    site.kill(node);
+    site.world().swap_disk(machine, snapshot);
+    stage.work_during(site, site.start(node)).await;
+}
+
 async fn wrong_clock(site: &Site<'_>) {
     let machine = site.machine(site.any_node());
     site.count("wrong clocks", 1);
-    site.world().set_clock_error(machine, MONTH_MS);
+    let error_ms = site.pick(&[MONTH_MS, MONTH_MS, -MONTH_MS]);
+    site.world().set_clock_error(machine, error_ms);
     sleep(WRONG_CLOCK).await;
     site.world().set_clock_error(machine, 0);
 }

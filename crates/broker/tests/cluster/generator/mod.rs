@@ -343,6 +343,9 @@ pub(crate) fn damage_scenario(seed: u64) -> Scenario {
         scenario.clients.insert(Clients::Ledger);
         scenario.topics.insert(LEDGER.to_owned(), generator.settings(&COMPACTED, 1));
     }
+    if generator.below(3) == 0 {
+        generator.add_bucket(&mut scenario);
+    }
     for _ in 0..3 {
         generator.add_damage(&mut scenario);
     }

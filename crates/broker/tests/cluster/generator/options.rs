@@ -104,8 +104,14 @@ impl Generator {
     /// aged cluster are not those that its nodes have written.
     pub(super) fn add_damage(&self, scenario: &mut Scenario) {
         if scenario.mirror.is_none() && scenario.aged_without.is_none() {
-            let damage =
-                self.one_of(&[Damage::Running, Damage::Stopped, Damage::Stopped, Damage::Crashed, Damage::Clock]);
+            let damage = self.one_of(&[
+                Damage::Running,
+                Damage::Stopped,
+                Damage::Stopped,
+                Damage::Crashed,
+                Damage::Clock,
+                Damage::OldDisk,
+            ]);
             scenario.acts.insert(0, Act { operation: Operation::Damage(damage), faults: Vec::new() });
         }
     }

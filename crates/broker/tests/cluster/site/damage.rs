@@ -33,6 +33,8 @@ pub(crate) enum Wound {
     LostSegment,
     /// The index of aborted transactions of its segment is, if there is one.
     LostAborted,
+    /// A bit flips in this file of its segment, if that has any bytes.
+    FlipIndex(&'static str),
     LostFolder,
 }
 
@@ -69,6 +71,14 @@ impl Site<'_> {
             Wound::LostFile => remove(&["log"]),
             Wound::LostSegment => remove(&["log", "index", "timeindex", "txnindex", "snapshot"]),
             Wound::LostAborted => remove(&["txnindex"]),
+            Wound::FlipIndex(suffix) => {
+                let path = batch.path.with_extension(suffix);
+                let bytes = disk.read_to_end(&path).unwrap_or_default();
+                // The index of the active segment ends with unused space.
+                if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+                    disk.flip_bit(&path, usize::try_from(self.below(last as u64 + 1)).unwrap());
+                }
+            }
             Wound::LostFolder => return disk.remove_directory_all(folder).unwrap(),
         }
         disk.sync_directory(folder).unwrap();

@@ -94,9 +94,13 @@ impl Site<'_> {
         self.make_leader(partition, replicas[0], PREFERRED).await;
     }
 
-    async fn raise_dohle_version(&self) {
-        let feature = DOHLE_VERSION.to_owned();
-        let feature_updates = vec![FeatureUpdateKey { feature, max_version_level: MIRRORS_FROM, ..Default::default() }];
+    /// Upgrades or downgrades a feature.
+    pub(crate) async fn set_feature(&self, name: &str, level: i16) {
+        const SAFE_DOWNGRADE: i8 = 2;
+        let feature = name.to_owned();
+        let upgrade_type = if level == 0 { SAFE_DOWNGRADE } else { 1 };
+        let update = FeatureUpdateKey { feature, max_version_level: level, upgrade_type, ..Default::default() };
+        let feature_updates = vec![update];
         let request = UpdateFeaturesRequest { timeout_ms: 1000, feature_updates, validate_only: false };
         until(async || succeeded(self.call_any(2, &request).await.error_code)).await;
     }
@@ -123,7 +127,7 @@ impl Site<'_> {
     }
 
     pub(crate) async fn create_mirror(&self, source: &Site<'_>, settings: Settings<'_>) {
-        self.raise_dohle_version().await;
+        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
         let replicas = self.layout.nodes.to_string();
         let settings = [settings, &[("mirror.replication.factor", &replicas)]].concat();
         self.change_to(MirrorState::Mirroring, &connecting(MirrorOperation::Create, source, &settings)).await;
@@ -138,7 +142,7 @@ impl Site<'_> {
     }
 
     pub(crate) async fn make_read_only(&self, topics: &[&str]) {
-        self.raise_dohle_version().await;
+        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
         let topics = topics.iter().map(|name| AlteredTopic { name: (*name).to_owned(), ..Default::default() });
         let operation = MirrorOperation::MakeReadOnly.code();
         let request = AlterMirrorRequest { operation, topics: Some(topics.collect()), ..Default::default() };
@@ -165,7 +169,7 @@ impl Site<'_> {
 
     /// Lets so many topics follow the cluster that has mirrored them.
     pub(crate) async fn reverse(&self, source: &Site<'_>, topic_count: usize, may_truncate: bool) {
-        self.raise_dohle_version().await;
+        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
         let request = connecting(MirrorOperation::Reverse, source, &[]);
         let configs = request.configs.iter().cloned();
         let configs = configs.map(|it| CheckedConfig { name: it.name, value: it.value.unwrap() }).collect();

@@ -86,6 +86,7 @@ finding_codes! {
     RecordsLost = "records-lost", Critical, Fails;
     ReplicaDamaged = "replica-damaged", Warning, Fails;
     ClockAhead = "clock-ahead", Warning, Fails;
+    ClockBehind = "clock-behind", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
     TransactionsUnknown = "transactions-unknown", Unknown, Waits;

@@ -149,6 +149,12 @@ impl FetchPlan {
             self.next = earliest(self.next, now + obstacles.backoff);
             return None;
         }
+        if position.destination == Destination::Resync
+            && let Some(until) = partition.resync_blocked_until()
+        {
+            self.next = earliest(self.next, until);
+            return None;
+        }
         Some(position)
     }
 }
