@@ -262,8 +262,8 @@ metrics! {
     DIRECTORY_TRUNCATED = Gauge "dohle_log_directory_truncated_bytes" ["logDirectory"],
         "The size of the [truncated records](disaster-recovery.md#truncated-records) that a log directory keeps, in bytes.";
     DIRECTORY_CHECK_AGE = Gauge "dohle_log_directory_check_age_seconds" ["logDirectory"],
-        "The time since the [background check](damaged-records.md) has last read all segments of a log directory. Missing \
-         until its first pass has ended.";
+        "The time since the [background check](damaged-records.md) has last read all segments of a log directory. During \
+         the first pass, the time since that began.";
     DAMAGED_REPLICAS = Gauge "dohle_damaged_replicas" [],
         "The replicas on this broker that lack [records which they have had](damaged-records.md).";
     LOST_OFFSETS = Gauge "dohle_lost_offsets" [],

@@ -242,8 +242,16 @@ fn plan_rebuild(
             "  The brokers {earlier:?} ran an earlier release, which deletes what it truncates. Start them with this one."
         )?;
     }
+    let now_ms = LiveClock.now_ms();
+    if now_ms < stale.decided_at_ms {
+        writeln!(
+            out,
+            "  This machine's clock is behind the last change of the metadata. Correct it first if it is wrong: the time \
+             keeps a second rebuild from giving out the same epochs and producer ids."
+        )?;
+    }
     let target = (node, config, directory.meta().directory_id);
-    Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), LiveClock.now_ms())?)
+    Ok(Recovery::rebuild(target, &stale, LiveRandomness.uuid(), now_ms)?)
 }
 
 /// Reads the metadata that `--from` names for a rebuild of `own`, which is locked already.

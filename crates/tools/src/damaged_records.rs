@@ -99,7 +99,8 @@ impl CheckOptions {
     async fn replicas(&self, admin: &Admin) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
         let topic = &self.topic;
         let described = admin.list_topics().await?.remove(topic);
-        let described = described.ok_or_else(|| Failure::text(format!("The topic {topic} does not exist.")))?;
+        let unknown = || Failure::text(format!("The topic {topic} does not exist, or you lack Describe on it."));
+        let described = described.ok_or_else(unknown)?;
         let selected =
             described.partitions.into_iter().filter(|it| self.partition.is_none_or(|index| index == it.index));
         let replicas: BTreeMap<_, _> = selected.map(|partition| (partition.index, partition.replicas)).collect();

@@ -137,7 +137,7 @@ pub(super) fn directories(values: &mut Values, replicas: &ReplicaManager) {
     values.by_label(&DIRECTORY_FREE, online().map(|it| (path(it), it.recent_space().usable_bytes)));
     values.by_label(&DIRECTORY_FULL, online().map(|it| (path(it), it.is_almost_full())));
     values.by_label(&DIRECTORY_TRUNCATED, online().map(|it| (path(it), it.truncated_bytes())));
-    let check_age = |it: &Arc<HostedDirectory>| Some((path(it), replicas.last_check_age(it)?.as_secs()));
+    let check_age = |it: &Arc<HostedDirectory>| Some((path(it), replicas.unchecked_time(it)?.as_secs()));
     values.by_label(&DIRECTORY_CHECK_AGE, online().filter_map(check_age));
     let damage = replicas.damage();
     values.set(&DAMAGED_REPLICAS, damage.chunk_by(|a, b| a.topic_partition == b.topic_partition).count());

@@ -115,7 +115,10 @@ impl MirrorFinding {
                 "Check the source, the network and the login. If the source is lost, `dohle mirror stop --force` fails over."
             }
             MirrorTrouble::Failed { remedy, .. } => remedy,
-            MirrorTrouble::Stalled(..) => "The leaders keep trying. Remove the cause, at the source or here.",
+            MirrorTrouble::Stalled(..) => {
+                "The leaders keep trying. Remove the cause, at the source or here. If a batch is damaged and the source \
+                 runs Dohle, `dohle recover check` repairs it there."
+            }
             MirrorTrouble::Behind(..) => {
                 "A failover would lose these records. Check the bandwidth, the quotas at the source, and \
                  mirror.replication.throttled.rate."

@@ -67,8 +67,7 @@ impl ReplicaManager {
     fn time_until_check(&self, position: usize, interval: Duration) -> Duration {
         let progress = self.directories()[position].log_directory().check_progress();
         let Some(began_ms) = progress.began_ms.filter(|_| progress.next.is_none()) else { return Duration::ZERO };
-        let age_ms = self.environment().clock.now_ms().saturating_sub(began_ms);
-        interval.saturating_sub(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
+        interval.saturating_sub(self.age_of(began_ms))
     }
 
     /// Makes one pass over the logs of a directory, or completes the one that a shutdown has interrupted.

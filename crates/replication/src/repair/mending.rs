@@ -127,7 +127,19 @@ impl ReplicaManager {
                 // Only the leader gives up records. The others then copy its log, so that all end up equal.
                 diagnosis.lost = holes;
             } else {
-                diagnosis.obstacle = self.copy_anew(&partition, placed, answers).await.err().map(str::to_owned);
+                // If a leader that cannot tell its health is damaged, too, an intact replica remains.
+                let has_silent_leader = placed.leader.is_some_and(|id| sources.absent.contains(&id));
+                let trusts_silent = has_silent_leader && !healthy.is_empty();
+                let copying = self.copy_anew(&partition, placed, answers, trusts_silent).await;
+                diagnosis.obstacle = copying.err().map(str::to_owned);
+            }
+            let running = sources.absent.iter().find(|id| image.is_active(**id) && placed.isr.contains(id));
+            if let Some(id) = running.filter(|_| !diagnosis.lost.is_empty()) {
+                diagnosis.lost.clear();
+                diagnosis.obstacle = Some(format!(
+                    "broker {id} is in sync and provides no records; if it runs Apache Kafka or an earlier release, copy \
+                     this replica anew"
+                ));
             }
             diagnosis.absent.clone_from(&sources.absent);
             diagnosis.absent.sort_unstable();
@@ -141,15 +153,17 @@ impl ReplicaManager {
     }
 
     /// Lets a follower copy a compacted log anew: replicas compact at different times, so their segments do not fit
-    /// together. Returns what stands in the way.
+    /// together. With `trusts_silent`, a leader that has not answered will do. Returns what stands in the way.
     async fn copy_anew(
         &self,
         partition: &Arc<Partition>,
         placed: &PartitionImage,
         answers: Vec<(BrokerId, FetchRepairResponse)>,
+        trusts_silent: bool,
     ) -> Result<(), &'static str> {
         let of_leader = answers.iter().find(|(id, answer)| Some(*id) == placed.leader && !answer.has_damage);
-        let Some((_, leaders)) = of_leader else {
+        let leaders_start = of_leader.map(|(_, answer)| Offset(answer.log_start_offset.max(0)));
+        let Some(start) = leaders_start.or(trusts_silent.then(|| partition.reader().log_start_offset())) else {
             partition.end_resync_for_repair();
             return Err(
                 "a compacted log is copied anew once a healthy replica leads, or its leader's loss is accepted",
@@ -169,7 +183,6 @@ impl ReplicaManager {
                 );
             }
         }
-        let start = Offset(leaders.log_start_offset.max(0));
         let leader_epoch = placed.leader_epoch;
         let begin = move |partition: &Partition| {
             // If the leader has changed, the next round begins again.

@@ -100,9 +100,20 @@ impl ReplicaManager {
     /// The time since the background check has last completed a pass over a log directory. `None` if it never has.
     #[must_use]
     pub fn last_check_age(&self, directory: &HostedDirectory) -> Option<Duration> {
-        let completed_ms = directory.log_directory().check_progress().completed_ms?;
-        let age_ms = self.environment().clock.now_ms().saturating_sub(completed_ms);
-        Some(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
+        directory.log_directory().check_progress().completed_ms.map(|time_ms| self.age_of(time_ms))
+    }
+
+    /// Like [`Self::last_check_age`], but during the first pass the time since that began, because it may never end.
+    #[must_use]
+    pub fn unchecked_time(&self, directory: &HostedDirectory) -> Option<Duration> {
+        let progress = directory.log_directory().check_progress();
+        progress.completed_ms.or(progress.began_ms).map(|time_ms| self.age_of(time_ms))
+    }
+
+    /// 0 for a time in the future.
+    pub(super) fn age_of(&self, time_ms: i64) -> Duration {
+        let age_ms = self.environment().clock.now_ms().saturating_sub(time_ms);
+        Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))
     }
 
     /// The number of segments that were repaired since the start, or whose derived files were.

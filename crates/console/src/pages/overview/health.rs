@@ -98,6 +98,7 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
         let broker = brokers.get(&id);
         let counts = broker.map(|_| counts.get(&id).copied().unwrap_or_default());
         let rates = activity.rates_of(id);
+        let checks = cluster.damage.brokers.get(&id);
         [
             match broker {
                 Some(_) => ui::link(request.url(&["brokers"]).join(id), &format!("Broker {id}")),
@@ -111,8 +112,11 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
             ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_in))),
             ui::or_absent(rates.map(|it| ui::byte_rate(it.bytes_out))),
             ui::or_absent(broker.and_then(|broker| disks(broker))),
+            ui::or_absent(checks.and_then(|it| it.last_check_age).map(|age| html! { (ui::duration(age)) " ago" })),
+            ui::or_absent(checks.map(|it| ui::number(it.repaired_segments))),
         ]
     });
+    let has_checks = cluster.damage.brokers.values().any(|checks| checks.last_check_age.is_some());
     let columns = [
         Column::short("Node"),
         Column::short("Address").minor(),
@@ -123,6 +127,8 @@ pub(super) fn nodes(request: &Request, cluster: &ClusterHealth, activity: &Activ
         Column::number("In").minor().shown_if(activity.has_bytes()),
         Column::number("Out").minor().shown_if(activity.has_bytes()),
         Column::number("Disk"),
+        Column::number("Segments checked").minor().shown_if(has_checks),
+        Column::number("Segments repaired").minor().shown_if(cluster.damage.repaired_segments() > 0),
     ];
     ui::panel_with("Nodes", html! { "Cluster id " (ui::literal(&cluster.id)) }, Table::new("Nodes", columns).rows(rows))
 }
