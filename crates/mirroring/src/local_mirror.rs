@@ -191,6 +191,7 @@ impl LocalMirror {
             stable_end: progress.stable_end.0,
             has_open_transaction: progress.has_open_transaction,
             is_reset_committed: progress.is_reset_committed,
+            is_damaged: progress.is_damaged,
             confirmed_age_ms: age_ms(status.as_ref().and_then(|status| status.confirmed_at)),
             is_topic_deleted: status.is_some_and(|status| status.is_topic_deleted),
         })

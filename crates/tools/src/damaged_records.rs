@@ -200,6 +200,9 @@ async fn accept(options: &AcceptLossOptions, input: &mut dyn BufRead, out: &mut 
         writeln!(out, "Consumers will pass over them without an error. The brokers set the damaged files aside.")?;
         writeln!(out, "If markers were among them, their transactions may hang, or count as committed.")?;
     }
+    if lost.iter().any(|records| !records.absent_brokers.is_empty()) {
+        writeln!(out, "If a broker that does not answer returns with them, the other replicas do not get them back.")?;
+    }
     if options.dry_run {
         writeln!(out, "Nothing was changed.")?;
         return Ok(status);

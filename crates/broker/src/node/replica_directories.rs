@@ -90,7 +90,7 @@ pub(crate) async fn report_shortened(
         tracing::warn!(
             count = lost.len(),
             "replicas have lost the end of their logs; where one was the last in sync, the partition has no leader until \
-             all its replicas run, or with eligible.leader.replicas.version=0 until an unclean election"
+             all its replicas run, and in some clusters until an unclean election"
         );
     }
     for chunk in lost.chunks(REPLICAS_MAX) {

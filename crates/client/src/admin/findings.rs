@@ -294,7 +294,8 @@ impl Finding {
             }
             Self::UnderReplicated(_) => "Stop no other broker until these replicas have caught up.",
             Self::RecordsLost(_) => {
-                "Unless you can restore a replica from a backup, give them up with `dohle recover accept-loss --topic TOPIC`."
+                "Unless a backup, the bucket or the source of a mirror has them, give them up with \
+                 `dohle recover accept-loss --topic TOPIC`."
             }
             Self::ReplicasDamaged(_) => {
                 "The broker fetches them from another replica. Start all brokers of the partition, and check the disk."

@@ -64,6 +64,7 @@ impl Selection<'_> {
             };
             for (index, end) in topic.partitions() {
                 let cause = match progress.reaches((*id, index), end) {
+                    Ok((it, _)) if it.is_damaged => Shortfall::Damaged,
                     Ok((it, end)) if it.mirrored_end != end => Shortfall::Elsewhere(it.mirrored_end, end),
                     Ok((it, end)) if it.has_open_transaction || it.stable_end < end => {
                         Shortfall::OpenTransaction(it.stable_end)

@@ -35,6 +35,11 @@ pub(super) enum Shortfall {
     Unconfirmed,
     #[error("has an open transaction from offset {0} on")]
     OpenTransaction(i64),
+    #[error(
+        "has damaged records here, which the source may still have. Wait for their repair, or delete the topic here to \
+         copy it anew"
+    )]
+    Damaged,
 }
 
 /// The answers of the leaders that an image names.

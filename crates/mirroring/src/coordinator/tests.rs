@@ -241,6 +241,7 @@ fn a_cut_over_needs_equal_and_stable_ends() {
         assert_one(&obstacles(ends(&[10]), progress), cause);
     }
     assert_one(&obstacles(ends(&[9]), progress(|_| {})), "while the source is at 9");
+    assert_one(&obstacles(ends(&[10]), progress(|it| it.is_damaged = true)), "has damaged records here");
     assert_one(&obstacles(ends(&[10, 0]), progress(|_| {})), "output-1 has not been created");
     let mut with_new = ends(&[10]);
     with_new.topics.insert("new".into(), topic_ends(&[0]));

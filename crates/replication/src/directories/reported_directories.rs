@@ -11,8 +11,8 @@
 //! - A damaged leader reports that directory, too, if a healthy replica is in sync. It joins the ISR again, but is not
 //!   elected until it is repaired.
 //! - A last leader that has lost the end of its log stays in [`DirectoryId::LOST`] until all other replicas run, so
-//!   that the election compares all logs. In a cluster without eligible leader replicas, it stays there until an
-//!   unclean election.
+//!   that the election compares all logs. Without eligible leader replicas, or under Apache Kafka's controllers, it
+//!   stays there until an unclean election.
 //!
 //! Otherwise, a replica is withdrawn only while others are in sync. The last one can still serve what it has.
 
@@ -68,8 +68,11 @@ impl Partition {
             // Without eligible leader replicas, only an unclean election compares the logs.
             others.next().is_some() && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
         } else {
-            // An eligible replica may yet turn out to have lost its end, too.
-            image.last_known_elr == [local] && others.any(|id| !cluster.is_active(*id)) && self.may_have_lost_end()
+            // Apache Kafka's controllers, which write no founding, would elect it without comparing the logs.
+            let compares_logs = cluster.founding().is_some();
+            // An eligible replica that is down may yet turn out to have lost its end, too.
+            let is_awaited = |id: &BrokerId| !compares_logs || !cluster.is_active(*id);
+            image.last_known_elr == [local] && others.any(is_awaited) && self.may_have_lost_end()
         }
     }
 

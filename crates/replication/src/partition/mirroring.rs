@@ -63,6 +63,8 @@ pub struct MirrorProgress {
     pub aborted_transactions: u32,
     /// Whether producers can be admitted.
     pub is_reset_committed: bool,
+    /// Whether some of the copied records cannot be read.
+    pub is_damaged: bool,
 }
 
 impl Partition {
@@ -88,6 +90,7 @@ impl Partition {
             has_open_transaction: stable < committed,
             aborted_transactions: u32::try_from(mirror.aborted_transactions).unwrap_or(u32::MAX),
             is_reset_committed: !is_copying && !mirror.lacks_reset && committed >= leader.epoch_start(),
+            is_damaged: reader.has_unreadable_records(),
         })
     }
 
