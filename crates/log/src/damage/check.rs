@@ -110,7 +110,7 @@ impl SegmentCheck {
                 Some(header) => {
                     self.findings.note_intact(&header, &self.known);
                     if let Some(derived) = &mut self.derived {
-                        derived.note(self.scan.position(), &header);
+                        derived.note(&self.scan, &header);
                     }
                     self.scan.advance(&header);
                 }

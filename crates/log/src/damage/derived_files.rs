@@ -12,7 +12,7 @@ use crate::batch_walk::{BatchWalk, LOOKUP_BYTES};
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
 use crate::producer_recovery;
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentScan};
 use crate::verification::indexes::Indexes;
 use crate::waiting::Waiting;
 
@@ -37,6 +37,8 @@ pub(super) struct DerivedFiles {
     has_rebuilt_index: bool,
     /// The first batch of each epoch, and the offset after its last one.
     epochs: Vec<(EpochEntry, Offset)>,
+    /// The number of batches for which the log lists another epoch.
+    contradicting_count: usize,
 }
 
 impl DerivedFiles {
@@ -44,8 +46,10 @@ impl DerivedFiles {
         Ok(Self { indexes: segment.open_indexes()?, ..Self::default() })
     }
 
-    /// Notes an intact batch at a position of the segment.
-    pub(super) fn note(&mut self, position: u64, header: &BatchHeader) {
+    /// Notes the intact batch at which `scan` is.
+    pub(super) fn note(&mut self, scan: &SegmentScan, header: &BatchHeader) {
+        let position = scan.position();
+        self.contradicting_count += usize::from(scan.differs_in_epoch(header));
         if self.indexes.as_mut().is_some_and(|indexes| indexes.note(position, header).is_err()) {
             self.indexes = None;
             self.has_unreadable_index = true;
@@ -150,6 +154,10 @@ impl PartitionLog {
     }
 
     fn mend_epochs(&mut self, derived: &DerivedFiles) -> io::Result<bool> {
+        // No checksum covers the epoch of a batch, so a single one may be what is damaged.
+        if derived.contradicting_count < 2 {
+            return Ok(false);
+        }
         let Some(corrected) = corrected_epochs(&self.reader.leader_epochs(), &derived.epochs) else { return Ok(false) };
         tracing::warn!(
             topic_partition = %self.topic_partition,

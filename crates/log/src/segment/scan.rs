@@ -155,7 +155,8 @@ impl SegmentScan {
         Ok(!(lowest..=highest).contains(&header.partition_leader_epoch))
     }
 
-    fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
+    /// Whether the log lists another leader epoch at the offset of a batch.
+    pub(crate) fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
         const UNKNOWN_EPOCH: i32 = -1;
         let begun = self.epochs.partition_point(|(_, start)| start.0 <= header.base_offset);
         let Some((expected, _)) = self.epochs[..begun].last() else { return false };

@@ -160,7 +160,9 @@ fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
         let mut log = PartitionLog::open(options).unwrap();
         assert_eq!(log.reader().has_wrong_last_epoch().unwrap(), entry == "6 30");
         check(&mut log);
-        assert_eq!((damage(&log), disk.read_to_end(&file).unwrap()), (vec![], intact), "{entry}");
+        assert_eq!(damage(&log), [], "{entry}");
+        let is_ambiguous = ["2 27", "2 33"].contains(&entry);
+        assert_eq!(disk.read_to_end(&file).unwrap() == intact, !is_ambiguous, "{entry}");
     }
 }
 
