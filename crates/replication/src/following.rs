@@ -456,11 +456,16 @@ impl Partition {
     ) -> Result<(), FollowingError> {
         let reader = self.reader();
         let before = reader.log_end_offset();
-        self.truncate_as_follower(leader_epoch, || match reader.end_offset_for_epoch(epoch) {
-            Some((own_epoch, own_end)) if own_epoch == epoch => end.min(own_end),
-            // This log has no records of that epoch. Everything after the preceding epoch may differ.
-            Some((_, own_end)) => own_end,
-            None => end,
+        self.truncate_as_follower(leader_epoch, || {
+            let common_end = match reader.end_offset_for_epoch(epoch) {
+                Some((own_epoch, own_end)) if own_epoch == epoch => end.min(own_end),
+                // This log has no records of that epoch. Everything after the preceding epoch may differ.
+                Some((_, own_end)) => own_end,
+                None => end,
+            };
+            // If nothing remains, the divergence may begin among the records that this log has deleted. Its start and
+            // its open transactions would then be those of another history.
+            if common_end <= reader.log_start_offset() { common_end.min(leader_start) } else { common_end }
         })?;
         // The divergence may begin before the leader's start. This cannot wait for the next response, because Apache
         // Kafka leaves an idle partition out of it.

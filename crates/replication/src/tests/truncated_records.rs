@@ -46,6 +46,20 @@ fn kept(Fixture { disk, directory, .. }: &Fixture) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn follower_that_has_deleted_the_first_diverging_records_copies_the_whole_log() {
+    let Fixture { partition, .. } = &ten_records().await;
+    lead(partition, &[1], &[1], 1);
+    for value in ["k", "l", "m", "n", "o"] {
+        append(partition, value, RequiredAcks::Leader).await.unwrap();
+    }
+    partition.delete_records(Some(Offset(14))).unwrap();
+    follow(partition, 2);
+    // This log has forgotten that the epoch has ended at 10 here.
+    partition.truncate_to_leader(LeaderEpoch(2), (LeaderEpoch(0), Offset(20)), Offset(3)).unwrap();
+    assert_eq!((partition.reader().log_start_offset(), end(partition)), (Offset(3), Offset(3)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn truncated_records_survive_a_power_failure() {
     let fixture = ten_records().await;
     truncate(&fixture, 4);
