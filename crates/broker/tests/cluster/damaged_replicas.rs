@@ -151,6 +151,27 @@ fn without_eligible_replicas_a_shortened_last_leader_waits_for_an_unclean_electi
 }
 
 #[test]
+fn without_eligible_replicas_a_power_cut_that_empties_all_logs_needs_no_operator() {
+    let layout = Layout { properties: "replica.high.watermark.checkpoint.interval.ms=100\n", ..FOUR };
+    simulate_one(2, layout, async |site| {
+        site.set_feature("eligible.leader.replicas.version", 0).await;
+        site.create_topic(TOPIC, 1, &[]).await;
+        site.place(EVENTS, &REPLICAS.map(i32::from)).await;
+        site.write(EVENTS, &VALUES).await;
+        sleep(Duration::from_secs(2)).await;
+        for node in REPLICAS {
+            site.kill(node);
+            site.wound_at(node, EVENTS, 0, Wound::Cut(0));
+        }
+        for node in REPLICAS {
+            site.start(node).await;
+        }
+        site.write(EVENTS, &["k"]).await;
+        assert_whole(site, &["k"]).await;
+    });
+}
+
+#[test]
 fn follower_that_copies_a_compacted_log_makes_its_leader_notice_damage() {
     simulate_one(6, FOUR, async |site| {
         fill(site, &[("cleanup.policy", "compact")]).await;

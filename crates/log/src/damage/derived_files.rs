@@ -142,8 +142,12 @@ impl PartitionLog {
             return Ok(false);
         }
         let path = segment.path("txnindex");
+        let mut producers = match producer_recovery::before_last(segments) {
+            // The check after the repair of the earlier segment tries again.
+            Err(_) if self.reader.has_unreadable_in(&(Offset(0)..segment.base_offset())) => return Ok(false),
+            producers => producers?,
+        };
         tracing::warn!(path = %path.display(), "an index of aborted transactions is damaged; rebuilding it");
-        let mut producers = producer_recovery::before_last(segments)?;
         let mut aborted = Vec::new();
         segment.for_each_batch(segment.base_offset(), |header, marker| {
             aborted.extend(producer_recovery::apply(&mut producers, header, marker));

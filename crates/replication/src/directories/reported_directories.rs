@@ -18,6 +18,7 @@
 
 use std::collections::BTreeSet;
 
+use dohle_metadata::features::ELIGIBLE_LEADER_REPLICAS;
 use dohle_metadata::{Image, PartitionImage};
 use dohle_model::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, Uuid};
 use tokio::sync::watch;
@@ -28,6 +29,12 @@ use crate::replica_manager::ReplicaManager;
 /// The id that stands for a directory without room. No broker has it, and it is never reserved.
 pub(crate) fn without_room(directory: DirectoryId) -> DirectoryId {
     DirectoryId(Uuid(directory.0.0.map(|byte| !byte)))
+}
+
+/// Whether the controller compares the replicas' logs, without an operator, before it elects a last leader that has
+/// had an unclean shutdown. Apache Kafka's controllers, which write no founding, do not.
+fn compares_logs(cluster: &Image) -> bool {
+    cluster.founding().is_some() && cluster.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some()
 }
 
 impl Partition {
@@ -52,10 +59,12 @@ impl Partition {
 
     /// Whether this log has lost synced records at its end. After a crash, the checkpoints do not prove that, because
     /// they may be those of an earlier topic. They are reason enough not to let an empty log replace others.
-    fn may_have_lost_end(&self) -> bool {
+    fn may_have_lost_end(&self, cluster: &Image) -> bool {
         let log_directory = self.directory().log_directory();
         let name = self.topic_partition();
-        let had_records = || log_directory.recovery_point(name).max(log_directory.high_watermark(name)) > Offset(0);
+        // A power cut takes records below the high watermark, too. That must not need an operator.
+        let had_committed = || compares_logs(cluster) && log_directory.high_watermark(name) > Offset(0);
+        let had_records = || log_directory.recovery_point(name) > Offset(0) || had_committed();
         self.has_lost_end() || (self.reader().log_end_offset() == Offset(0) && had_records())
     }
 
@@ -68,11 +77,9 @@ impl Partition {
             // Without eligible leader replicas, only an unclean election compares the logs.
             others.next().is_some() && (self.has_lost_end() || self.reader().log_end_offset() == Offset(0))
         } else {
-            // Apache Kafka's controllers, which write no founding, would elect it without comparing the logs.
-            let compares_logs = cluster.founding().is_some();
             // An eligible replica that is down may yet turn out to have lost its end, too.
-            let is_awaited = |id: &BrokerId| !compares_logs || !cluster.is_active(*id);
-            image.last_known_elr == [local] && others.any(is_awaited) && self.may_have_lost_end()
+            let is_awaited = |id: &BrokerId| !compares_logs(cluster) || !cluster.is_active(*id);
+            image.last_known_elr == [local] && others.any(is_awaited) && self.may_have_lost_end(cluster)
         }
     }
 
@@ -151,7 +158,7 @@ impl ReplicaManager {
                 is_candidate && placed.replicas.len() > 1
             })
         };
-        let shortened = self.partitions().into_iter().filter(|partition| partition.may_have_lost_end());
+        let shortened = self.partitions().into_iter().filter(|partition| partition.may_have_lost_end(image));
         shortened.map(|partition| partition.key()).filter(may_be_elected).collect()
     }
 
