@@ -175,6 +175,9 @@ impl ReplicaManager {
         self.note_rebuild(&delta.to);
         // Changes that end from now on compare their partition with this image.
         let before = std::mem::replace(&mut self.hosting().state.lock().newest, Arc::clone(&delta.to));
+        if delta.touched.brokers().any(|id| before.is_active(id) != delta.to.is_active(id)) {
+            self.compare_clocks_anew();
+        }
         let gone_brokers = delta.touched.brokers().filter(|id| *id != self.node_id() && !delta.to.is_active(*id));
         for broker in gone_brokers {
             for partition in self.partitions() {

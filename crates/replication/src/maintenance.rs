@@ -15,7 +15,7 @@ use crate::directories::disk_reserve;
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::partition::CloseReason;
 use crate::partition::log_ends::SAMPLE_INTERVAL;
-use crate::removal::clocks::COMPARISON_CHECK;
+use crate::removal::clocks;
 use crate::removal::compaction;
 use crate::removal::truncated_records::TruncatedRetention;
 use crate::repair::{RepairSettings, checking, mending};
@@ -76,7 +76,6 @@ enum Job {
     ProducerIdExpiration,
     EarlyProducerExpiration,
     IsrShrinking,
-    ClockComparison,
     Samples,
 }
 
@@ -88,7 +87,7 @@ impl Job {
             | Self::RetentionCheck(_)
             | Self::ProducerIdExpiration
             | Self::EarlyProducerExpiration => true,
-            Self::IsrShrinking | Self::ClockComparison | Self::Samples => false,
+            Self::IsrShrinking | Self::Samples => false,
         }
     }
 }
@@ -117,7 +116,6 @@ pub(crate) fn start(
         every(Job::EarlyProducerExpiration, manager.producer_budget().map_or(Duration::MAX, |_| ProducerBudget::ROUND)),
         // As in Kafka: a follower that lags leaves after one and a half times the limit at the latest.
         every(Job::IsrShrinking, manager.replica_lag_max() / 2),
-        (Job::ClockComparison, Duration::ZERO, COMPARISON_CHECK),
         every(Job::Samples, SAMPLE_INTERVAL),
     ];
     let mut tasks = JoinSet::new();
@@ -130,6 +128,7 @@ pub(crate) fn start(
         }
     }
     tasks.spawn_on(compaction::run(Arc::downgrade(manager)), &runtime);
+    tasks.spawn_on(clocks::run(Arc::downgrade(manager)), &runtime);
     for position in 0..manager.directories().len() {
         tasks.spawn_on(disk_reserve::watch(Arc::downgrade(manager), position), &runtime);
         tasks.spawn_on(checking::run_in_turn(Arc::downgrade(manager), position, intervals.repair), &runtime);
@@ -160,7 +159,6 @@ async fn run(manager: Weak<ReplicaManager>, job: Job, position: usize, delay: Du
             Job::ProducerIdExpiration => manager.expire_producers(directory).await,
             Job::EarlyProducerExpiration => manager.expire_producers_early(directory).await,
             Job::IsrShrinking => manager.shrink_isrs(),
-            Job::ClockComparison => manager.compare_clocks().await,
             Job::Samples => {
                 manager.log_ends().note();
                 manager.note_traffic();

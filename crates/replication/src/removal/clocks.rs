@@ -1,8 +1,8 @@
 //! Compares this broker's clock with those of other brokers. One that is far ahead would expire records that its
 //! followers then delete, too. One that is far behind would write timestamps that expire as soon as it is corrected.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -10,7 +10,8 @@ use dohle_model::BrokerId;
 use dohle_seams::WallClock;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 use crate::directories::hosted_directory::SharedState;
 use crate::partition::Partition;
@@ -21,7 +22,7 @@ const SKEW_MAX_MS: i64 = 5 * 60 * 1000;
 /// How long a comparison holds, unless this clock jumps.
 const VALIDITY: Duration = Duration::from_secs(60);
 /// How often a broker looks whether the last comparison still holds.
-pub(crate) const COMPARISON_CHECK: Duration = Duration::from_secs(10);
+const COMPARISON_CHECK: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How many other brokers are asked.
 const ASKED_MAX: usize = 5;
@@ -33,6 +34,10 @@ pub(crate) struct Clocks {
     /// The last time on which most clocks have agreed, this one counted. Producers read it, so it takes no lock.
     majority: ArcSwapOption<Reading>,
     comparing: tokio::sync::Mutex<()>,
+    /// Whether other brokers may answer than at the last comparison.
+    is_outdated: AtomicBool,
+    has_change: Notify,
+    first_at: OnceLock<Instant>,
 }
 
 /// What a clock has shown at an instant, in milliseconds since 1970.
@@ -131,6 +136,16 @@ fn upper_median(mut times_ms: Vec<i64>) -> Option<i64> {
     times_ms.get(times_ms.len() / 2).copied()
 }
 
+/// Keeps the comparison current until the manager is dropped.
+pub(crate) async fn run(manager: Weak<ReplicaManager>) {
+    while let Some(manager) = manager.upgrade() {
+        manager.compare_clocks().await;
+        let shared = Arc::clone(manager.shared());
+        drop(manager);
+        let _ = timeout(COMPARISON_CHECK, shared.clocks.has_change.notified()).await;
+    }
+}
+
 impl ReplicaManager {
     /// Asks other brokers for their time, unless that was done just now. This has to precede each deletion by time.
     pub async fn compare_clocks(&self) {
@@ -138,7 +153,8 @@ impl ReplicaManager {
         let clock = &self.environment().clock;
         let _comparing = clocks.comparing.lock().await;
         let last = *clocks.last.lock();
-        if last.is_some_and(|last| last.is_current(clock.now_ms())) {
+        let is_outdated = clocks.is_outdated.swap(false, Ordering::Relaxed);
+        if !is_outdated && last.is_some_and(|last| last.is_current(clock.now_ms())) {
             return;
         }
         let image = self.newest_image();
@@ -150,6 +166,7 @@ impl ReplicaManager {
         // Beginning with the next id, so that not all brokers ask the same ones.
         others.sort_by_key(|id| (*id < own, *id));
         let deadline = Instant::now() + ANSWER_MAX;
+        let asked_count = others.len().min(ASKED_MAX);
         let asked = others.into_iter().take(ASKED_MAX).map(|id| self.peers().time_ms(id, deadline));
         let mut times_ms: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         let answered = upper_median(times_ms.clone()).map(Reading::of);
@@ -160,12 +177,23 @@ impl ReplicaManager {
         if majority.is_some() || is_alone {
             clocks.majority.store(majority.map(|time_ms| Arc::new(Reading::of(time_ms))));
         }
+        if majority.is_none() && times_ms.len() < asked_count + 1 {
+            // One that is still starting may tip the balance.
+            clocks.is_outdated.store(true, Ordering::Relaxed);
+        }
         let awaits_others = are_all_down && others.is_none();
         let said = last.map_or(Verdict::Right, |last| last.verdict);
         *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict: said });
         // When a whole cluster starts, one broker is the first.
-        let verdict = self.report_clock(said, awaits_others && last.is_some_and(|last| last.awaits_others));
+        let has_waited = clocks.first_at.get_or_init(Instant::now).elapsed() >= COMPARISON_CHECK;
+        let verdict = self.report_clock(said, awaits_others && has_waited);
         *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict });
+    }
+
+    /// Compares the clocks in the background, because a broker has come or gone.
+    pub(crate) fn compare_clocks_anew(&self) {
+        self.shared().clocks.is_outdated.store(true, Ordering::Relaxed);
+        self.shared().clocks.has_change.notify_one();
     }
 
     /// Logs what the last comparison has shown, unless that was `said` already.
