@@ -69,6 +69,10 @@ pub(crate) enum RecoverCommand {
     Check(dohle_tools::CheckOptions),
     /// Give up damaged records that no replica can provide, so that consumers pass over them
     AcceptLoss(dohle_tools::AcceptLossOptions),
+    /// Write the manifest of a tiered partition anew, from the segments in the bucket
+    Manifest(dohle_storage::restore::ManifestOptions),
+    /// Let this cluster write to its bucket again, although it does not know the token there
+    ClaimBucket(dohle_tools::ClaimBucketOptions),
 }
 
 const RECOVER_HELP: &str = "\

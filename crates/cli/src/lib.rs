@@ -98,6 +98,8 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::Recover(RecoverCommand::Topics(options)) => Ok(dohle_tools::stray_topics(options)),
         Command::Recover(RecoverCommand::Check(options)) => Ok(dohle_tools::check_replicas(options)),
         Command::Recover(RecoverCommand::AcceptLoss(options)) => Ok(dohle_tools::accept_loss(options)),
+        Command::Recover(RecoverCommand::Manifest(options)) => restore::rebuild_manifest(options),
+        Command::Recover(RecoverCommand::ClaimBucket(options)) => Ok(dohle_tools::claim_bucket(options)),
         Command::Recover(RecoverCommand::Stopped(command)) => dohle_storage::recover(
             command,
             &|path| configuration::load_for_storage(&LiveDisk, path),

@@ -49,6 +49,10 @@ pub struct RemoteLogConfig {
     pub cache_bytes: u64,
     /// `remote.log.backup.interval.ms`
     pub backup_interval: Duration,
+    /// `remote.log.delete.delay.ms`
+    pub delete_delay: Duration,
+    /// `remote.log.election.wait.ms`. `None` if there is no limit.
+    pub election_wait: Option<Duration>,
 }
 
 impl ServerConfig {
@@ -81,6 +85,8 @@ impl ServerConfig {
             copy_max_age: own(COPY_MAX_AGE).map(Duration::from_millis),
             cache_bytes: own("remote.log.cache.bytes").unwrap_or_default(),
             backup_interval: Duration::from_millis(own("remote.log.backup.interval.ms").unwrap_or_default()),
+            delete_delay: Duration::from_millis(own("remote.log.delete.delay.ms").unwrap_or_default()),
+            election_wait: own("remote.log.election.wait.ms").map(Duration::from_millis),
         }
     }
 

@@ -18,11 +18,11 @@ use dohle_protocol::messages::{
     CreateDelegationTokenResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
     CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewDelegationTokenRequest,
-    RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest, ReportLogsResponse,
-    RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
-    UpdateMirrorRequest, UpdateMirrorResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, RenewBucketTokenRequest, RenewBucketTokenResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse, ReportLoadRequest, ReportLoadResponse,
+    ReportLogsRequest, ReportLogsResponse, RestoreTopicRequest, RestoreTopicResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse, UpdateMirrorRequest, UpdateMirrorResponse,
 };
 use dohle_protocol::records::metadata::{MetadataRecord, UserScramCredentialRecord};
 use dohle_quotas::{Ledger, QuotaKind, QuotaWindow, Usage};
@@ -41,7 +41,7 @@ use crate::update_features::QuorumKind;
 use crate::{
     access_changes, alter_partition, assign_replicas, bootstrap, config_changes, controller_registration,
     create_partitions, create_topics, credential_changes, delete_topics, elect_leaders, heartbeat, leadership, mirrors,
-    partition_reassignments, producer_ids, quota_changes, registration, restore_topic, update_features,
+    partition_reassignments, producer_ids, quota_changes, registration, restore_topic, tiering, update_features,
 };
 
 /// Settings that do not change while a node leads.
@@ -250,6 +250,12 @@ impl Controller {
         self.mutate(requester, now, |context, quota, headroom| {
             restore_topic::restore_topic(context, request, quota, headroom)
         })
+    }
+
+    /// Handles RenewBucketToken, version 0.
+    pub fn renew_bucket_token(&mut self, request: &RenewBucketTokenRequest) -> RenewBucketTokenResponse {
+        let decision = tiering::renew_bucket_token(self.decided.image(), request);
+        self.adopt(decision)
     }
 
     /// Handles AlterMirror, version 0. Errors are in the response, for the request or per topic.

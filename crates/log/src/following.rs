@@ -14,7 +14,7 @@ use crate::gaps::batch_headers;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::{PartitionLog, segment_bytes};
 use crate::producer_state::ProducerStates;
-use crate::remote::START_FILE;
+use crate::remote::{NEWEST_FILE, START_FILE};
 use crate::segment::{BatchPosition, NextBatch, PendingBatches, RELATIVE_MAX, RollReason, Segment};
 use crate::sequence_repair;
 use crate::truncated_records::TruncationKeeper;
@@ -252,6 +252,8 @@ impl PartitionLog {
         self.reader.change_epochs(LeaderEpochs::clear)?;
         self.change_damage(|damage| damage.remove_holes(&(Offset(0)..Offset(i64::MAX))))?;
         if self.reader.was_tiered() {
+            *self.reader.remote.newest.lock() = None;
+            self.folder.remove_if_there(&self.folder.path.join(NEWEST_FILE))?;
             // A segment that outlived this file would become the start of the log.
             self.folder.sync()?;
             self.folder.remove_if_there(&self.folder.path.join(START_FILE))?;

@@ -451,8 +451,8 @@ impl LogReader {
     ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
         let segments = self.segments.load();
         let remote = start.max(self.log_start_offset())..segments[0].base_offset();
-        if self.was_tiered()
-            && !remote.is_empty()
+        if !remote.is_empty()
+            && self.remote_timestamp_max(remote.end).is_none_or(|newest| newest >= timestamp.max(0))
             && let Some(found) = self.remote_offset_for_timestamp(timestamp, remote)?
         {
             return Ok(Some(found).filter(|(offset, ..)| *offset < upper_bound));
@@ -478,15 +478,24 @@ impl LogReader {
         Ok(None)
     }
 
-    /// Returns the first record with the largest timestamp in the log's segments, if it is below `upper_bound`
-    /// (exclusive). As in Kafka, the record may be before the start of the log if its segment still exists.
+    /// Returns the first record with the largest timestamp, if it is below `upper_bound` (exclusive). As in Kafka, the
+    /// record may be before the start of the log if its local segment still exists.
     ///
     /// # Errors
-    /// Returns the disk's error.
+    /// Returns [`ReadError::Remote`], or the disk's error.
     pub fn max_timestamp(&self, upper_bound: Offset) -> Result<Option<(Offset, i64, LeaderEpoch)>, ReadError> {
         Self::unless_deleted(|| {
             let segments = self.segments.load();
             let largest = segments.iter().map(|segment| segment.max_timestamp().0).max().unwrap_or(-1);
+            let (start, local_base) = (self.log_start_offset(), segments[0].base_offset());
+            if self.remote_timestamp_max(local_base).is_none_or(|newest| newest > largest) {
+                let remote = self.remote_log()?.max_timestamp(start, local_base)?;
+                if remote > largest
+                    && let Some(found) = self.try_offset_for_timestamp(remote, start, upper_bound)?
+                {
+                    return Ok(Some(found));
+                }
+            }
             if largest < 0 {
                 return Ok(None);
             }

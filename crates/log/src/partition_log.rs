@@ -24,7 +24,7 @@ use crate::producer_account::ProducerAccount;
 use crate::producer_recovery;
 use crate::producer_snapshot;
 use crate::producer_state::{ProducerState, ProducerStates};
-use crate::remote::write_start;
+use crate::remote::{NewestRemote, read_start, write_start};
 use crate::segment::{RollLimits, Segment};
 use crate::transaction_index::AbortedTransaction;
 use crate::transaction_verification::{REFUSED, VerificationStates};
@@ -126,6 +126,9 @@ impl PartitionLog {
         let remote = &log.reader.remote;
         remote.has_start_file.store(loaded.has_start_file, Ordering::Release);
         remote.is_unconfirmed.store(!loaded.has_start_file && log_start_offset == log_end_offset, Ordering::Release);
+        if loaded.has_start_file {
+            *remote.newest.lock() = NewestRemote::read(&log.folder).map_err(storage)?.map(Box::new);
+        }
         log.publish_transactions(&log.active(), &[]);
         log.reader.set_damage(loaded.damage);
         log.change_damage(|_| ()).map_err(storage)?;
@@ -400,6 +403,11 @@ impl PartitionLog {
         let active = self.active();
         active.seal()?;
         self.save_damage()?;
+        // The checkpoint leaves out a start that is not above the first segment.
+        let start = self.reader.log_start_offset();
+        if self.reader.was_tiered() && read_start(&self.folder)? < start {
+            write_start(&self.folder, start)?;
+        }
         // If the files of a log without records are lost, they are created again. Thousands of such logs need no syncs.
         if untouched || end == Offset(0) {
             return Ok(());

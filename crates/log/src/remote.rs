@@ -4,6 +4,7 @@
 //! and reads the chunks that a [`RemoteLog`] has downloaded (`chunk`, `reading`).
 
 mod chunk;
+mod newest;
 mod reading;
 mod start;
 mod upload;
@@ -15,8 +16,10 @@ use std::sync::{Arc, OnceLock};
 
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::ErrorCode;
+use parking_lot::Mutex;
 
 pub use self::chunk::Chunk;
+pub(crate) use self::newest::{NEWEST_FILE, NewestRemote};
 pub use self::start::LogState;
 pub(crate) use self::start::{START_FILE, read_start, rebuild_start, write_start};
 pub use self::upload::{ChunkContent, LocalTail, SealedSegment, SegmentEnd};
@@ -70,6 +73,9 @@ pub trait RemoteLog: Send + Sync + Debug {
     fn find_timestamp(&self, timestamp: i64, offset: Offset, local_base: Offset)
     -> Result<Option<Offset>, RemoteError>;
 
+    /// The largest timestamp in the segments with records from `offset` on, or -1.
+    fn max_timestamp(&self, offset: Offset, local_base: Offset) -> Result<i64, RemoteError>;
+
     /// The first offset from `offset` on that lies below its chunk's [`ChunkContent::data_end`], and the largest
     /// timestamp in that chunk.
     fn find_data(&self, offset: Offset, local_base: Offset) -> Result<Option<(Offset, i64)>, RemoteError>;
@@ -82,6 +88,8 @@ pub(crate) struct RemoteState {
     /// Whether the folder has the [`START_FILE`].
     pub(crate) has_start_file: AtomicBool,
     pub(crate) is_unconfirmed: AtomicBool,
+    /// Boxed because a partition must stay small.
+    pub(crate) newest: Mutex<Option<Box<NewestRemote>>>,
 }
 
 impl LogReader {

@@ -194,6 +194,7 @@ impl PartitionLog {
         if count == 0 || !self.reader.was_tiered() {
             return Ok(RemovedFiles::default());
         }
+        self.note_leaving(&self.reader.segments.load_full()[..count])?;
         self.remove_oldest(count, None)
     }
 
@@ -203,6 +204,7 @@ impl PartitionLog {
     /// Returns the disk's error.
     pub fn keep_uploaded_segments(&mut self, end: Offset, keeper: &mut TruncationKeeper) -> io::Result<RemovedFiles> {
         let count = self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= end);
+        self.note_leaving(&self.reader.segments.load_full()[..count])?;
         self.remove_oldest(count, Some((keeper, self.reader.log_start_offset())))
     }
 

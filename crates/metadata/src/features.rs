@@ -59,6 +59,9 @@ pub const DOHLE_VERSION: &str = "dohle.version";
 /// The level of `dohle.version` from which a cluster can have mirrors and read-only topics.
 pub const MIRRORS_FROM: i16 = 2;
 
+/// The level of `dohle.version` from which a cluster guards its bucket with a token and a grace period.
+pub const BUCKET_GUARDS_FROM: i16 = 3;
+
 /// The level of `metadata.version` from which log directories can be cordoned.
 const CORDONED_DIRECTORIES_FROM: i16 = 30;
 
@@ -103,7 +106,7 @@ impl FeatureRange {
 /// Every feature that this release supports, by name. Any other feature is off (level 0) and cannot be enabled.
 pub const SUPPORTED: [(&str, FeatureRange); 8] = [
     (METADATA_VERSION, metadata_versions::RANGE),
-    (DOHLE_VERSION, FeatureRange { min: 0, max: MIRRORS_FROM }),
+    (DOHLE_VERSION, FeatureRange { min: 0, max: BUCKET_GUARDS_FROM }),
     (ELIGIBLE_LEADER_REPLICAS, FeatureRange { min: 0, max: 1 }),
     (GROUP_VERSION, FeatureRange { min: 0, max: 1 }),
     (KRAFT_VERSION, FeatureRange { min: 0, max: 1 }),
@@ -117,8 +120,9 @@ pub const SUPPORTED: [(&str, FeatureRange); 8] = [
 /// it.
 pub const READABLE_RECORDS: (&str, FeatureRange) = ("dohle.readable.records", FeatureRange { min: 0, max: 2 });
 
-/// Marks the registration of a broker that has a bucket for tiered topics.
-pub const REMOTE_STORAGE: (&str, FeatureRange) = ("dohle.remote.storage", FeatureRange { min: 0, max: 1 });
+/// Marks the registration of a broker that has a bucket for tiered topics. From level 2 on, it writes its broker epoch
+/// there.
+pub const REMOTE_STORAGE: (&str, FeatureRange) = ("dohle.remote.storage", FeatureRange { min: 0, max: 2 });
 
 /// Marks the registration of a broker that, as a leader, retains tombstones and transaction markers for followers that
 /// are catching up.
@@ -176,6 +180,12 @@ pub fn has_dohle_state(image: &Image) -> bool {
 #[must_use]
 pub fn has_mirrors(image: &Image) -> bool {
     image.feature_level(DOHLE_VERSION) >= Some(MIRRORS_FROM)
+}
+
+/// Whether the metadata may have the bucket's token, and manifests may have unlisted segments.
+#[must_use]
+pub fn has_bucket_guards(image: &Image) -> bool {
+    image.feature_level(DOHLE_VERSION) >= Some(BUCKET_GUARDS_FROM)
 }
 
 /// Whether share groups are enabled (KIP-932).

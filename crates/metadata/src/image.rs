@@ -10,6 +10,7 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::accounts::Accounts;
 use crate::broker_image::BrokerImage;
+use crate::bucket_tokens::BucketTokens;
 use crate::config_resource::ConfigResource;
 use crate::controller_image::ControllerImage;
 use crate::dohle_state::DohleState;
@@ -35,6 +36,7 @@ pub struct Image {
     pub(crate) accounts: Accounts,
     pub(crate) dohle_state: Arc<DohleState>,
     pub(crate) mirrors: Mirrors,
+    pub(crate) bucket_tokens: BucketTokens,
     pub(crate) next_producer_id: i64,
     pub(crate) next_broker_epoch: i64,
 }
@@ -56,6 +58,7 @@ impl Default for Image {
             accounts: Accounts::default(),
             dohle_state: Arc::default(),
             mirrors: Mirrors::default(),
+            bucket_tokens: BucketTokens::default(),
             next_producer_id: 0,
             next_broker_epoch: 0,
         }

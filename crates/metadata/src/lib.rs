@@ -1,12 +1,14 @@
 //! Cluster metadata: an immutable [`Image`], the [`Delta`] between two images, and the [`Replay`] of records that turns
 //! one image into the next. No async, no IO, no clock: the same records give the same image on every node.
 //!
-//! All changes are expressed in Kafka's metadata records, and two of our own ([`dohle_state`], [`mirrors`]). A record
+//! All changes are expressed in Kafka's metadata records, and three of our own ([`dohle_state`], [`mirrors`],
+//! [`bucket_tokens`]). A record
 //! that is unknown, belongs to an unsupported feature, or contradicts the image causes a [`ReplayError`]. The node must
 //! then stop, because its view of the cluster would differ from that of the other nodes.
 
 mod accounts;
 mod broker_image;
+pub mod bucket_tokens;
 mod config_resource;
 mod controller_image;
 mod delta;

@@ -84,8 +84,18 @@ impl Image {
     /// The recently deleted topics that may have objects in the bucket. A topic that exists again is left out.
     #[must_use]
     pub fn deleted_remote_topics(&self) -> Vec<TopicId> {
-        let ids = self.deletions(DELETED).filter_map(|name| name.rsplit_once('.')?.1.parse().ok().map(TopicId));
-        ids.filter(|id| self.topic_by_id(*id).is_none()).collect()
+        self.remote_topics_deleted_by(i64::MAX)
+    }
+
+    /// Like [`Self::deleted_remote_topics`], without those deleted after `latest_ms`, in milliseconds since 1970.
+    #[must_use]
+    pub fn remote_topics_deleted_by(&self, latest_ms: i64) -> Vec<TopicId> {
+        let id_if_due = |name: &String| {
+            let mut parts = name.rsplit('.');
+            let id = TopicId(parts.next()?.parse().ok()?);
+            (parts.next()?.parse::<i64>().ok()? <= latest_ms).then_some(id)
+        };
+        self.deletions(DELETED).filter_map(id_if_due).filter(|id| self.topic_by_id(*id).is_none()).collect()
     }
 
     /// The records that note the deletion of `topics` at `now_ms`, and prune earlier notes: some that have expired, and

@@ -96,6 +96,7 @@ impl Replay {
             MetadataRecord::FeatureLevel(record) => self.set_feature_level(record),
             MetadataRecord::DohleState(record) => self.change_dohle_state(record),
             MetadataRecord::Mirror(record) => self.change_mirrors(record),
+            MetadataRecord::Bucket(record) => self.set_bucket_tokens(record),
             MetadataRecord::ProducerIds(record) => self.give_producer_ids(record),
             // The first has no content. The second concerns a ZooKeeper migration, which every
             // KRaft cluster has behind it.

@@ -63,6 +63,7 @@ impl Image {
             }));
         }
         records.extend(self.mirrors.to_records());
+        records.extend(self.bucket_tokens.current.map(|_| self.bucket_tokens.to_record()));
         self.access_records(&mut records);
         if self.next_producer_id > 0 {
             records.push(

@@ -5,6 +5,7 @@
 
 mod command;
 mod image;
+mod manifest;
 mod new_node;
 mod options;
 mod patient_bucket;
@@ -26,6 +27,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Duration, Instant};
 
 pub use self::command::run;
+pub use self::manifest::{ManifestOptions, rebuild_manifest};
 pub use self::new_node::NewNode;
 pub use self::options::RestoreOptions;
 pub use self::plan::Plan;

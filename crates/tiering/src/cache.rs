@@ -16,7 +16,9 @@ const RETURN_TIME: Duration = Duration::from_millis(250);
 /// How long readers get the error of a download before it is tried again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The same for an object that is damaged or missing, whose readers may ask without end.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const DAMAGE_PAUSE: Duration = Duration::from_secs(5);
+/// How long an entry waits for a reader that polls rarely, as long as there is room.
+pub(crate) const AWAITED_IDLE_MAX: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Debug)]
 struct Entry<V> {
@@ -29,6 +31,8 @@ struct Entry<V> {
     protection: Duration,
     /// Whether its last reader has gone on to the next one.
     is_passed: bool,
+    /// Whether a reader has asked for it, and has not had anything of it yet.
+    is_awaited: bool,
 }
 
 impl<V> Entry<V> {
@@ -75,9 +79,17 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         }
     }
 
+    /// Notes that a reader has had to go without an entry, and will come back for it.
+    pub(crate) fn note_awaited(&mut self, key: K) {
+        self.entries.entry(key).and_modify(|entry| entry.is_awaited = true);
+    }
+
     /// Shortens the protection of an entry from which a reader has got something.
     pub(crate) fn note_served(&mut self, key: K) {
-        self.entries.entry(key).and_modify(|it| it.protection = PROTECTION.min(it.arrived.elapsed() + RETURN_TIME));
+        if let Some(entry) = self.entries.get_mut(&key) {
+            entry.protection = PROTECTION.min(entry.arrived.elapsed() + RETURN_TIME);
+            entry.is_awaited = false;
+        }
     }
 
     /// Makes an entry the first to go, because its reader is done with it. Returns its value.
@@ -106,9 +118,13 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     /// Stores the result of a download, unless [`Self::replace`] has brought a newer one.
     pub(crate) fn finish(&mut self, key: K, content: Result<V, RemoteError>, size_bytes: u64) {
         if self.entries.get(&key).is_some_and(Entry::is_downloading) {
+            let is_awaited = self.entries[&key].is_awaited && content.is_ok();
             self.remove(key);
             self.make_room(size_bytes);
             self.set(key, content, size_bytes, PROTECTION);
+            if is_awaited {
+                self.note_awaited(key);
+            }
         }
     }
 
@@ -124,16 +140,27 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         self.size_bytes -= self.entries.remove(&key).map_or(0, |entry| entry.size_bytes);
     }
 
-    /// Removes entries by their value, which an error lacks, and the time since their last use.
-    pub(crate) fn remove_where(&mut self, goes: impl Fn(Option<&V>, Duration) -> bool) {
-        self.entries.retain(|_, it| it.is_downloading() || !goes(it.content.as_ref().ok(), it.used.elapsed()));
+    /// Removes the entries whose value meets a condition.
+    pub(crate) fn remove_where(&mut self, goes: impl Fn(&V) -> bool) {
+        self.retain(|entry| !entry.content.as_ref().is_ok_and(&goes));
+    }
+
+    /// Removes the entries that nobody has used for `idle_max`. A reader may take much longer to come back.
+    pub(crate) fn remove_idle(&mut self, idle_max: Duration) {
+        self.retain(|entry| entry.used.elapsed() < if entry.is_awaited { AWAITED_IDLE_MAX } else { idle_max });
+    }
+
+    fn retain(&mut self, stays: impl Fn(&Entry<V>) -> bool) {
+        self.entries.retain(|_, entry| entry.is_downloading() || stays(entry));
         self.size_bytes = self.entries.values().map(|entry| entry.size_bytes).sum();
     }
 
     fn set(&mut self, key: K, content: Result<V, RemoteError>, size_bytes: u64, protection: Duration) {
         let now = Instant::now();
         self.size_bytes += size_bytes;
-        self.entries.insert(key, Entry { content, size_bytes, arrived: now, used: now, protection, is_passed: false });
+        let entry =
+            Entry { content, size_bytes, arrived: now, used: now, protection, is_passed: false, is_awaited: false };
+        self.entries.insert(key, entry);
     }
 
     fn has_room(&self, size_bytes: u64, count: usize) -> bool {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
-use crate::cache::{Cache, RETRY_PAUSE};
+use crate::cache::{AWAITED_IDLE_MAX, Cache, RETRY_PAUSE};
 use crate::encoding::checksum;
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId};
@@ -32,9 +32,8 @@ use crate::status::RemoteCount;
 const INDEXES_BYTES: usize = 128 << 20;
 /// The memory of an entry in a cache, without its content.
 const ENTRY_BYTES: u64 = 512;
-/// How long the caches keep what nobody uses.
+/// How long a chunk stays that nobody uses or waits for.
 const CHUNK_IDLE_MAX: Duration = Duration::from_secs(20);
-const INDEX_IDLE_MAX: Duration = Duration::from_mins(15);
 /// A chunk in memory holds up other downloads, so it stays only so long.
 const MEMORY_CHUNK_TIME: Duration = Duration::from_secs(1);
 
@@ -117,12 +116,15 @@ impl Downloads {
             Some((at, _)) => at.upgrade().is_none_or(|at| at.failure().is_some() || !has_room(at.recent_space(), 0)),
             None => cached.arrived.elapsed() >= MEMORY_CHUNK_TIME,
         };
-        self.chunks.lock().remove_where(|cached, idle| idle >= CHUNK_IDLE_MAX || cached.is_some_and(is_in_the_way));
+        let mut chunks = self.chunks.lock();
+        chunks.remove_where(is_in_the_way);
+        chunks.remove_idle(CHUNK_IDLE_MAX);
     }
 
+    /// A reader needs these again each time it comes back for a chunk.
     pub(crate) fn tidy_indexes(&self) {
-        self.manifests.lock().remove_where(|_, idle| idle >= INDEX_IDLE_MAX);
-        self.indexes.lock().remove_where(|_, idle| idle >= INDEX_IDLE_MAX);
+        self.manifests.lock().remove_idle(AWAITED_IDLE_MAX);
+        self.indexes.lock().remove_idle(AWAITED_IDLE_MAX);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dohle_bucket::BucketError;
 use dohle_log::RemoteError;
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::{BrokerId, LeaderEpoch, Offset};
 use dohle_replication::PartitionError;
 
 /// Why something could not be done with the bucket.
@@ -17,6 +17,14 @@ pub enum TieringError {
     /// The key of an object that has to exist.
     #[error("the object {0} is missing")]
     Missing(String),
+    /// A listing lacks segments that the manifest has.
+    #[error("the bucket lacks {count} of the listed segments, beginning with {first}: check its lifecycle rules")]
+    SegmentsMissing {
+        /// Their number.
+        count: usize,
+        /// The key of the first one's folder.
+        first: String,
+    },
     /// The key of an object with a wrong checksum or content.
     #[error("the object {0} is damaged, or a later release has written it")]
     Damaged(String),
@@ -32,6 +40,21 @@ pub enum TieringError {
     /// `dohle restore` has given the bucket to another cluster.
     #[error("a restored cluster has taken over the bucket, so this one no longer writes there")]
     TakenOver,
+    /// The key of the token, which the metadata does not know.
+    #[error(
+        "the metadata does not know {0}, so another cluster with the same past has written it, or this one has come \
+         back from older disks. Stop the other one. If this one is to go on, run `dohle recover claim-bucket`"
+    )]
+    ForeignToken(String),
+    /// The key of the token, which this cluster has written.
+    #[error(
+        "{0} is missing, so this is another bucket than the cluster's: correct the rsm.config settings. If the object \
+         was deleted, run `dohle recover claim-bucket`"
+    )]
+    MissingToken(String),
+    /// A broker, and the key of the object that it should have written.
+    #[error("broker {0} has not written {1}, so it uses another bucket or prefix, or cannot use this one")]
+    OtherBucket(BrokerId, String),
     /// The topic's settings are from before it was tiered, or were lost.
     #[error(
         "the log has remote records, and no retention applies until the topic has remote.storage.enable=true again"
@@ -55,6 +78,11 @@ impl From<PartitionError> for TieringError {
 }
 
 impl TieringError {
+    /// Whether the cluster stops writing until an operator decides.
+    pub(crate) fn needs_operator(&self) -> bool {
+        matches!(self, Self::TakenOver | Self::ForeignToken(_) | Self::MissingToken(_))
+    }
+
     /// Whether records are lost, unless an operator brings objects back.
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Gap(..))

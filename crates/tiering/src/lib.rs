@@ -5,6 +5,7 @@
 //! segments of a partition, and makes the decisions about them.
 
 pub mod backup;
+mod bucket_watch;
 mod cache;
 mod downloads;
 pub mod encoding;
@@ -19,11 +20,14 @@ mod services;
 mod status;
 mod store;
 mod task;
+mod token;
 
 pub use error::TieringError;
 pub use manager::{RemoteLogManager, RemoteLogManagerOptions};
-pub use manifest::{Manifest, RemoteSegment, SegmentId};
+pub use manifest::rebuilding::{Ambiguity, RebuiltManifest, StoredSegment};
+pub use manifest::{Manifest, RemoteSegment, SegmentId, UnlistedSegment};
 pub use removal::BucketRemoval;
 pub use segment_index::{ChunkEntry, SegmentIndex};
 pub use status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts, RemoteSummary};
 pub use store::{OWNER_CHECK_INTERVAL, RemotePartition, Store};
+pub use token::TokenController;

@@ -1,34 +1,32 @@
-//! Gives each tiered replica of a broker its task and its reader, and watches the bucket.
+//! Gives each tiered replica of a broker its task and its reader.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_bucket::Bucket;
 use dohle_config::ServerConfig;
 use dohle_metadata::Image;
-use dohle_model::{BrokerId, Offset, PartitionIndex, TopicId, TopicName};
+use dohle_model::{BrokerEpoch, Offset, PartitionIndex, TopicId, TopicName};
 use dohle_replication::{Partition, PartitionKey, ReplicaManager};
-use dohle_seams::{Backoff, Environment, RandomnessExt};
+use dohle_seams::Environment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::bucket_watch::BucketWatch;
 use crate::error::TieringError;
 use crate::reader::RemoteReader;
-use crate::removal::BucketRemoval;
 use crate::services::{Services, TieredReplica};
 use crate::status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts};
 use crate::store::Store;
 use crate::task::{ReplicaTask, wants_uploads};
+use crate::token::{TokenController, keep_renewing};
 
 /// How often downloaded records make room.
 const TIDY_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the bucket is looked at, at least and at most.
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(30);
-const LOOK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Everything that tiered storage needs from the broker.
 pub struct RemoteLogManagerOptions {
@@ -42,6 +40,12 @@ pub struct RemoteLogManagerOptions {
     pub effective: Arc<ArcSwap<ServerConfig>>,
     /// The hosted partitions.
     pub replicas: Arc<ReplicaManager>,
+    /// The metadata that the broker publishes.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The epoch of this broker's registration.
+    pub broker_epoch: BrokerEpoch,
+    /// Stores the tokens of the bucket.
+    pub controller: Arc<dyn TokenController>,
 }
 
 /// The tiered storage of a broker. Its tasks end when it is dropped.
@@ -53,6 +57,10 @@ pub struct RemoteLogManager {
     tiered: Mutex<BTreeMap<PartitionKey, Arc<TieredReplica>>>,
     /// The result of the last look at the bucket.
     problem: Mutex<Option<TieringError>>,
+    /// Whether that is only the usual wait after a start.
+    is_waiting: AtomicBool,
+    /// Why another broker seems to use another bucket.
+    mismatch: Mutex<Option<TieringError>>,
 }
 
 impl Drop for RemoteLogManager {
@@ -64,14 +72,22 @@ impl Drop for RemoteLogManager {
 impl RemoteLogManager {
     /// Returns at once, whatever the state of the bucket.
     #[must_use]
-    pub fn start(options: RemoteLogManagerOptions, image: &Image) -> Arc<Self> {
-        let RemoteLogManagerOptions { bucket, cluster_id, environment, effective, replicas } = options;
-        let services = Arc::new(Services::new(environment, effective, &replicas));
-        let problem = Mutex::new(Some(TieringError::NotReady));
-        let manager = Arc::new(Self { bucket, cluster_id, services, tiered: Mutex::default(), problem });
-        manager.follow(image, image.topics().map(|topic| topic.id));
-        let services = Arc::clone(&manager.services);
-        manager.services.spawn(watch_bucket(Arc::downgrade(&manager), Arc::clone(&services), replicas.node_id()));
+    pub fn start(options: RemoteLogManagerOptions) -> Arc<Self> {
+        let services = Arc::new(Services::new(&options));
+        let watch = BucketWatch::new(Arc::clone(&services), options.replicas.node_id(), options.broker_epoch);
+        let manager = Arc::new(Self {
+            bucket: options.bucket,
+            cluster_id: options.cluster_id,
+            services: Arc::clone(&services),
+            tiered: Mutex::default(),
+            problem: Mutex::new(Some(TieringError::NotReady)),
+            is_waiting: AtomicBool::new(false),
+            mismatch: Mutex::new(None),
+        });
+        let image = options.image.load();
+        manager.follow(&image, image.topics().map(|topic| topic.id));
+        services.spawn(watch.run(Arc::downgrade(&manager)));
+        services.spawn(keep_renewing(Arc::clone(&services)));
         manager.services.spawn(async move {
             loop {
                 sleep(TIDY_INTERVAL).await;
@@ -94,7 +110,10 @@ impl RemoteLogManager {
         if services.store.get().is_none()
             && let Some(claim) = image.bucket_claim(&self.cluster_id)
         {
-            services.store.get_or_init(|| Store::new(Arc::clone(&self.bucket), claim));
+            services.store.get_or_init(|| Store::of_broker(Arc::clone(&self.bucket), claim, image.bucket_tokens()));
+        }
+        if let Some(tokens) = services.store.get().and_then(|store| store.tokens.as_ref()) {
+            tokens.set(image.bucket_tokens());
         }
         let Some(replicas) = services.replicas.upgrade() else { return };
         for topic in topics {
@@ -148,13 +167,42 @@ impl RemoteLogManager {
         // Under the controller of an earlier release, the cluster has no folder yet, and no topic can be tiered.
         let problem = self.services.store.get().and_then(|store| {
             let is_replaced = store.is_taken_over() && !store.claim().is_read_only;
-            if is_replaced { Some(TieringError::TakenOver) } else { self.problem.lock().clone() }
+            let problem = self.problem.lock().clone().filter(|_| !self.is_waiting.load(Ordering::Relaxed));
+            if is_replaced { Some(TieringError::TakenOver) } else { problem }
         });
         BucketStatus {
             location: self.bucket.to_string(),
             is_read_only: self.services.store.get().is_some_and(|store| store.claim().is_read_only),
             problem: problem.map(|error| error.to_string()),
+            mismatch: self.mismatch.lock().as_ref().map(TieringError::to_string),
             cached_bytes: self.services.downloads.chunks.lock().size_bytes(),
+        }
+    }
+
+    /// The time by which a topic must have been deleted for its objects to go now, in milliseconds since 1970.
+    #[must_use]
+    pub fn latest_deletable_ms(&self) -> i64 {
+        let is_clock_ahead = self.services.replicas.upgrade().is_none_or(|replicas| replicas.clock_lead().is_some());
+        match self.services.delete_delay_ms() {
+            0 => i64::MAX,
+            _ if is_clock_ahead => i64::MIN,
+            delay_ms => self.services.environment.clock.now_ms().saturating_sub(delay_ms),
+        }
+    }
+
+    /// Returns why the bucket's token keeps this cluster from writing, if it does. Unless `only_validates`, it then
+    /// replaces the token, which shuts out the cluster that has written it.
+    ///
+    /// # Errors
+    /// If the bucket or the controller fails, or the cluster may only read the bucket.
+    pub async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
+        self.services.claim_bucket(only_validates).await
+    }
+
+    pub(crate) fn note_mismatch(&self, mismatch: Option<TieringError>) {
+        let before = std::mem::replace(&mut *self.mismatch.lock(), mismatch.clone());
+        if let Some(error) = mismatch.filter(|_| before.is_none()) {
+            tracing::error!(bucket = %self.bucket, %error, "the brokers do not see the same bucket");
         }
     }
 
@@ -197,10 +245,17 @@ impl RemoteLogManager {
         (self.replicas().into_iter().filter_map(of_topic).collect(), &self.services.totals)
     }
 
-    fn note_look(&self, result: Result<(), TieringError>) {
+    /// Notes that the bucket answers, and that this broker waits for a renewal of the token.
+    pub(crate) fn note_wait(&self, problem: Option<TieringError>) {
+        self.is_waiting.store(problem.is_none(), Ordering::Relaxed);
+        *self.problem.lock() = problem.or(Some(TieringError::NotReady));
+    }
+
+    pub(crate) fn note_look(&self, result: Result<(), TieringError>) {
+        self.is_waiting.store(false, Ordering::Relaxed);
         let (bucket, before) = (&self.bucket, std::mem::replace(&mut *self.problem.lock(), result.clone().err()));
         let is_news =
-            |error| matches!(before, None | Some(TieringError::NotReady)) || error == &TieringError::TakenOver;
+            |error: &TieringError| matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator();
         match &result {
             Ok(()) if before.is_some() => {
                 let claim = self.services.store.get().map(|store| store.claim());
@@ -237,47 +292,11 @@ impl TieredReplica {
             wants_uploads: wants_uploads(&config) && !self.services.only_reads(),
             pending: remote.as_ref().map(|remote| reader.local_tail(remote.offsets.end)),
             pending_age: progress.and_then(|progress| progress.pending_age(reader.log_end_offset(), now_ms)),
-            problem: problem.or_else(|| progress?.problem.clone()).map(|error| error.to_string()),
+            problem: problem.or_else(|| progress?.first_problem()).map(|error| error.to_string()),
             remote,
             delete_lag_segments,
             delete_lag_bytes,
             partition,
         })
     }
-}
-
-async fn watch_bucket(manager: Weak<RemoteLogManager>, services: Arc<Services>, node_id: BrokerId) {
-    let mut backoff = Backoff::new(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
-    let mut has_probed = false;
-    loop {
-        let result = look_at_bucket(&services, node_id, &mut has_probed).await;
-        let interval = services.config().task_interval.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX);
-        let pause = if result.is_ok() { interval } else { backoff.next_pause().min(interval) };
-        if result.is_ok() || services.store.get().is_none() {
-            backoff.reset();
-        }
-        manager.upgrade().inspect(|manager| manager.note_look(result));
-        services.downloads.tidy_indexes();
-        sleep(pause).await;
-    }
-}
-
-/// Checks the bucket until it has passed once, and afterwards only that it answers and who owns it.
-async fn look_at_bucket(services: &Services, node_id: BrokerId, has_probed: &mut bool) -> Result<(), TieringError> {
-    let store = services.store.get().ok_or(TieringError::NotReady)?;
-    store.owner().await?;
-    if store.claim().is_read_only {
-        return Ok(());
-    }
-    let (bucket, probes) = (store.writable().await?, store.key(&format!("probes/{node_id}")));
-    if !services.is_checked.load(Ordering::Acquire) {
-        // A new name each time, because the writes of a failed check may still arrive.
-        *has_probed = true;
-        dohle_bucket::check(bucket, &format!("{probes}/{:x}", services.environment.randomness.below(u64::MAX))).await?;
-        services.is_checked.store(true, Ordering::Release);
-    } else if *has_probed {
-        store.remove(BucketRemoval::probes(probes)).await?;
-        *has_probed = false;
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 //! leader does not share are set aside, not deleted: they may be the last copy, and their leader may return.
 
 mod codec;
+pub(crate) mod rebuilding;
 #[cfg(test)]
 mod tests;
 
@@ -74,6 +75,17 @@ impl RemoteSegment {
         let stored = u128::from(self.stored_end.0.abs_diff(self.id.base_offset.0));
         u64::try_from(u128::from(self.stored_bytes) * used / stored).unwrap_or(0)
     }
+}
+
+/// A segment that the log no longer uses, and whose objects wait for their deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnlistedSegment {
+    /// Its name.
+    pub id: SegmentId,
+    /// When a leader has unlisted or found it, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// The size of its batches, or 0 if that is unknown.
+    pub stored_bytes: u32,
 }
 
 /// The bounds and the epochs of a replica.
@@ -176,6 +188,8 @@ pub struct Manifest {
     pub segments: Vec<RemoteSegment>,
     /// The segments that unclean elections have cut off, each with its leader epochs.
     pub set_aside: Vec<(RemoteSegment, Epochs)>,
+    /// Lets the grace period of these segments outlast their leader. Empty below `dohle.version` 3.
+    pub unlisted: Vec<UnlistedSegment>,
 }
 
 impl Default for Manifest {
@@ -189,6 +203,7 @@ impl Default for Manifest {
             epochs: Vec::new(),
             segments: Vec::new(),
             set_aside: Vec::new(),
+            unlisted: Vec::new(),
         }
     }
 }
@@ -204,16 +219,15 @@ impl Manifest {
         segment.leader_epoch <= self.leader_epoch && self.listed().all(|listed| listed.id != segment)
     }
 
-    /// The last segment after which an empty log can continue.
-    #[must_use]
-    pub fn last_restorable(&self) -> Option<&RemoteSegment> {
-        self.segments.iter().rfind(|segment| segment.offsets.end == segment.stored_end)
+    /// The segments after which an empty log can continue, beginning with the last one.
+    pub(crate) fn restorable(&self) -> impl Iterator<Item = &RemoteSegment> {
+        self.segments.iter().rev().filter(|segment| segment.offsets.end == segment.stored_end)
     }
 
     /// The offset at which an empty log continues.
     #[must_use]
     pub fn restorable_end(&self) -> Offset {
-        self.last_restorable().map_or(self.offsets.start, |segment| segment.stored_end)
+        self.restorable().next().map_or(self.offsets.start, |segment| segment.stored_end)
     }
 
     /// The segments with any of these offsets. Offsets that no segment has appear as errors between them.
@@ -244,7 +258,8 @@ impl Manifest {
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of_val(&self.segments[..]) + size_of_val(&self.epochs[..]) + 2 * size_of_val(&self.set_aside[..])
+        let unused_bytes = 2 * size_of_val(&self.set_aside[..]) + size_of_val(&self.unlisted[..]);
+        size_of_val(&self.segments[..]) + size_of_val(&self.epochs[..]) + unused_bytes
     }
 
     /// Whether it reaches `offset` with the records of a log that has `epoch` there.
@@ -260,6 +275,18 @@ impl Manifest {
 
     fn common_end(&self, log: &LocalLog) -> Offset {
         log.common_end(&self.epochs, self.offsets.end).min(self.inherited_end(log))
+    }
+
+    /// A time that none of the remote records of this log exceeds. `None` unless it has them all.
+    pub(crate) fn newest_before(&self, log: &LocalLog) -> Option<i64> {
+        let remote = log.start.max(self.offsets.start)..log.local_base;
+        let newest_ms = self.segments_in(remote).try_fold(-1, |newest, found| Some(found.ok()?.newest_ms.max(newest)));
+        newest_ms.filter(|_| self.common_end(log) >= log.local_base)
+    }
+
+    /// Whether it has later records of the same history than all of this log.
+    pub(crate) fn continues(&self, log: &LocalLog) -> bool {
+        self.restorable_end() > log.end && self.common_end(log) == log.end
     }
 
     /// The offset up to which the bucket has the local records of a replica, without a gap.

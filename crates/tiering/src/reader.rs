@@ -1,13 +1,16 @@
 //! Finds remote records for the readers of a log, and downloads ahead of those that read on.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_log::{AbortedTransaction, Chunk, RemoteError, RemoteLog};
 use dohle_model::Offset;
+use dohle_seams::Backoff;
+use tokio::time::sleep;
 
-use crate::cache::RETRY_PAUSE;
+use crate::cache::{DAMAGE_PAUSE, RETRY_PAUSE};
 use crate::downloads::{CachedManifest, ChunkKey};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment};
@@ -18,6 +21,9 @@ use crate::services::TieredReplica;
 const AHEAD_MAX: usize = 12;
 /// A reader is quick if it is done with a chunk this soon after the download.
 const QUICK_READER_TIME: Duration = Duration::from_secs(2);
+/// So many groups may stand still in the remote records of a partition without causing downloads.
+const KNOWN_DATA_MAX: usize = 32;
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct RemoteReader(pub(crate) Arc<TieredReplica>);
@@ -39,7 +45,10 @@ impl RemoteReader {
         let (replica, last) = (&self.0, local_base.plus(-1));
         let epoch = replica.partition.upgrade().ok_or(TieringError::Outdated)?.reader().leader_epoch_at(last);
         let cached = replica.manifest()?;
-        if cached.manifest.offsets.start <= offset && cached.manifest.agrees_at(last, epoch) {
+        // An operator may have mended the manifest.
+        let has_old_gap = cached.arrived.elapsed() >= DAMAGE_PAUSE
+            && cached.manifest.segments_in(offset..offset.plus(1)).any(|it| it.is_err());
+        if cached.manifest.offsets.start <= offset && cached.manifest.agrees_at(last, epoch) && !has_old_gap {
             return Ok(cached);
         }
         if cached.arrived.elapsed() >= RETRY_PAUSE {
@@ -110,14 +119,16 @@ impl RemoteLog for RemoteReader {
         if reads_on {
             self.read_ahead(manifest, end..local_base, AHEAD_MAX);
         }
-        let chunk = Arc::clone(&cached?.chunk);
-        self.0.services.downloads.chunks.lock().note_served((self.0.key, segment.id, entry.offsets.end));
+        let key = (self.0.key, segment.id, entry.offsets.end);
+        let chunks = &self.0.services.downloads.chunks;
+        let chunk = Arc::clone(&cached.inspect_err(|_| chunks.lock().note_awaited(key))?.chunk);
+        chunks.lock().note_served(key);
         Ok((chunk, end))
     }
 
     fn discard(&self, chunk: &Arc<Chunk>) {
         let mut chunks = self.0.services.downloads.chunks.lock();
-        chunks.remove_where(|cached, _| cached.is_some_and(|cached| Arc::ptr_eq(&cached.chunk, chunk)));
+        chunks.remove_where(|cached| Arc::ptr_eq(&cached.chunk, chunk));
     }
 
     fn find_aborted(
@@ -151,8 +162,8 @@ impl RemoteLog for RemoteReader {
         local_base: Offset,
     ) -> Result<Option<Offset>, RemoteError> {
         let manifest = &self.manifest(offset, local_base)?.manifest;
-        for part in parts(manifest, offset..local_base) {
-            let (segment, offsets) = part?;
+        // A gap costs only its own records.
+        for (segment, offsets) in parts(manifest, offset..local_base).flatten() {
             if segment.newest_ms >= timestamp
                 && let Some(chunk) =
                     self.0.index(segment)?.chunks_in(offsets.clone()).find(|it| it.max_timestamp >= timestamp)
@@ -163,7 +174,64 @@ impl RemoteLog for RemoteReader {
         Ok(None)
     }
 
-    fn find_data(&self, offset: Offset, local_base: Offset) -> Result<Option<(Offset, i64)>, RemoteError> {
+    fn max_timestamp(&self, offset: Offset, local_base: Offset) -> Result<i64, RemoteError> {
+        let manifest = &self.manifest(offset, local_base)?.manifest;
+        Ok(parts(manifest, offset..local_base).flatten().map(|(segment, _)| segment.newest_ms).max().unwrap_or(-1))
+    }
+
+    fn find_data(&self, offset: Offset, local_base: Offset) -> Result<NextData, RemoteError> {
+        if let Some(known) = self.0.progress.lock().next_data.get(offset, local_base) {
+            return known;
+        }
+        let found = self.search_data(offset, local_base);
+        if found == Err(RemoteError::Downloading) {
+            self.0.progress.lock().next_data.set(offset, local_base, None);
+            self.0.services.spawn(Self(Arc::clone(&self.0)).await_data(offset, local_base));
+        }
+        found
+    }
+}
+
+/// The result of [`RemoteLog::find_data`].
+type NextData = Option<(Offset, i64)>;
+
+/// The results of [`RemoteLog::find_data`] that have needed downloads. The lag of a stopped group asks for the same
+/// offset for ever, and the cache may have no room for the manifests of all its partitions.
+#[derive(Debug, Default)]
+pub(crate) struct KnownData(VecDeque<DataSearch>);
+
+#[derive(Debug)]
+struct DataSearch {
+    offset: Offset,
+    local_base: Offset,
+    /// `None` while it is under way.
+    found: Option<NextData>,
+}
+
+impl KnownData {
+    fn get(&self, offset: Offset, local_base: Offset) -> Option<Result<NextData, RemoteError>> {
+        let search = self.0.iter().find(|search| search.offset == offset)?;
+        match search.found {
+            None => Some(Err(RemoteError::Downloading)),
+            // More records have become remote since.
+            Some(None) if search.local_base != local_base => None,
+            Some(found) => Some(Ok(found)),
+        }
+    }
+
+    fn set(&mut self, offset: Offset, local_base: Offset, found: Option<NextData>) {
+        self.forget(offset);
+        self.0.truncate(KNOWN_DATA_MAX - 1);
+        self.0.push_front(DataSearch { offset, local_base, found });
+    }
+
+    fn forget(&mut self, offset: Offset) {
+        self.0.retain(|search| search.offset != offset);
+    }
+}
+
+impl RemoteReader {
+    fn search_data(&self, offset: Offset, local_base: Offset) -> Result<NextData, RemoteError> {
         for part in parts(&self.manifest(offset, local_base)?.manifest, offset..local_base) {
             let (segment, offsets) = part?;
             for chunk in self.0.index(segment)?.chunks_in(offsets.clone()) {
@@ -174,5 +242,22 @@ impl RemoteLog for RemoteReader {
             }
         }
         Ok(None)
+    }
+
+    /// Completes a search while its downloads are still in the cache.
+    async fn await_data(self, offset: Offset, local_base: Offset) {
+        let mut backoff = Backoff::new(SEARCH_PAUSE_MIN, RETRY_PAUSE);
+        let found = loop {
+            sleep(backoff.next_pause()).await;
+            match self.search_data(offset, local_base) {
+                Err(RemoteError::Downloading) => {}
+                found => break found,
+            }
+        };
+        let known = &mut self.0.progress.lock().next_data;
+        match found {
+            Ok(found) => known.set(offset, local_base, Some(found)),
+            Err(_) => known.forget(offset),
+        }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) enum ManifestChange {
     Retention(Retention),
     /// The topic's settings give up all remote records.
     RemoteStorageDisabled,
+    /// A listing has found objects that the manifest lacks, and their grace period begins.
+    Sweep,
 }
 
 impl ManifestChange {
@@ -38,6 +40,7 @@ impl ManifestChange {
             Self::Upload(_) => "upload",
             Self::Retention(_) => "remote-retention",
             Self::RemoteStorageDisabled => "remote-storage-disabled",
+            Self::Sweep => "sweep",
         }
     }
 
@@ -45,7 +48,7 @@ impl ManifestChange {
     fn may_unlist(&self, segment: &RemoteSegment, changed: &Manifest) -> bool {
         let is_before_start = segment.offsets.end <= changed.offsets.start;
         match self {
-            Self::Upload(_) => false,
+            Self::Upload(_) | Self::Sweep => false,
             Self::Claim(_) => is_before_start,
             // Segments that were set aside lie beside the log, and expire by their age.
             Self::Retention(retention) => is_before_start || retention.is_old(segment),
@@ -98,6 +101,7 @@ pub(crate) fn change_manifest(
         ManifestChange::Upload(segment) => manifest.append(segment.clone(), log),
         ManifestChange::Retention(retention) => manifest.expire(log.start, *retention),
         ManifestChange::RemoteStorageDisabled => manifest.clear(log.start),
+        ManifestChange::Sweep => {}
     }
     let still_listed: HashSet<SegmentId> = manifest.listed().map(|segment| segment.id).collect();
     segments.retain(|segment| !still_listed.contains(&segment.id));
@@ -120,6 +124,8 @@ enum Objects {
     OldBackup(String),
     /// The key of the folder.
     Probes(String),
+    /// The key of the object.
+    FormerEpoch(String),
 }
 
 impl BucketRemoval {
@@ -150,6 +156,11 @@ impl BucketRemoval {
     pub(crate) fn probes(folder: String) -> Self {
         Self(Objects::Probes(folder))
     }
+
+    /// The object with which a former process of this broker has shown that it used this bucket. It has no records.
+    pub(crate) fn former_epoch(key: String) -> Self {
+        Self(Objects::FormerEpoch(key))
+    }
 }
 
 impl Store {
@@ -172,6 +183,7 @@ impl Store {
                 tracing::info!(key, "deleted an old copy of a backup");
             }
             Objects::Probes(folder) => self.delete_objects_in(&folder).await?,
+            Objects::FormerEpoch(key) => self.writable().await?.delete(&[key]).await?,
         }
         Ok(())
     }
@@ -181,8 +193,8 @@ impl Store {
         let mut result = Ok(());
         for partition in self.bucket().list(&folder).await?.folders {
             let partition = &format!("{folder}/{partition}");
-            // The manifest goes first, so that it never lists what is gone.
-            self.delete_objects_in(partition).await?;
+            // The manifest goes first, so that it does not list what is gone. If the store holds it, the records still go.
+            result = result.and(self.delete_objects_in(partition).await);
             let segments = stream::iter(self.bucket().list(partition).await?.folders);
             let delete = |name: String| async move { self.delete_objects_in(&format!("{partition}/{name}")).await };
             let mut deletions = segments.map(delete).buffered(DELETIONS_MAX);

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::{RemoteLogConfig, ServerConfig};
+use dohle_metadata::Image;
+use dohle_metadata::features::has_bucket_guards;
 use dohle_model::Offset;
 use dohle_replication::{Partition, PartitionKey, RateLimit, ReplicaManager};
 use dohle_seams::Environment;
@@ -17,10 +19,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::downloads::Downloads;
 use crate::error::TieringError;
+use crate::manager::RemoteLogManagerOptions;
 use crate::memory::TransferMemory;
 use crate::status::{RemoteCount, RemoteCounts};
 use crate::store::{RemotePartition, Store};
 use crate::task::Progress;
+use crate::token::TokenController;
 
 /// So many segments are uploaded at a time, as by Kafka's default. It also limits the deletions and the listings.
 const OPERATIONS_MAX: usize = 10;
@@ -53,6 +57,13 @@ pub(crate) struct Services {
     pub(crate) store: OnceLock<Arc<Store>>,
     /// Whether the bucket has passed its check once, so that conditional writes can be relied on.
     pub(crate) is_checked: AtomicBool,
+    /// Wakes the task that looks at the bucket.
+    pub(crate) look_again: Notify,
+    pub(crate) controller: Arc<dyn TokenController>,
+    /// The metadata that the broker has published last.
+    pub(crate) image: Arc<ArcSwap<Image>>,
+    /// Why the last attempt of this broker to renew the token has failed.
+    pub(crate) renewal_problem: Mutex<Option<TieringError>>,
     pub(crate) downloads: Downloads,
     pub(crate) upload_memory: TransferMemory,
     pub(crate) upload_quota: Quota,
@@ -67,19 +78,20 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    pub(crate) fn new(
-        environment: Environment,
-        effective: Arc<ArcSwap<ServerConfig>>,
-        replicas: &Arc<ReplicaManager>,
-    ) -> Self {
-        let config = effective.load_full();
+    pub(crate) fn new(options: &RemoteLogManagerOptions) -> Self {
+        let environment = options.environment.clone();
+        let config = options.effective.load_full();
         let budget = config.memory_budget();
         let manifests = budget.map_or(usize::MAX, |it| it.remote_indexes_bytes / MANIFEST_BYTES).clamp(2, 32);
         Self {
             downloads: Downloads::new(&config, &environment, manifests),
             environment,
-            replicas: Arc::downgrade(replicas),
-            effective,
+            replicas: Arc::downgrade(&options.replicas),
+            effective: Arc::clone(&options.effective),
+            look_again: Notify::new(),
+            controller: Arc::clone(&options.controller),
+            image: Arc::clone(&options.image),
+            renewal_problem: Mutex::new(None),
             store: OnceLock::new(),
             is_checked: AtomicBool::new(false),
             upload_memory: TransferMemory::new(budget.map(|it| it.remote_uploads_bytes)),
@@ -95,6 +107,16 @@ impl Services {
 
     pub(crate) fn config(&self) -> RemoteLogConfig {
         self.effective.load().remote_log()
+    }
+
+    /// Whether all nodes obey the token and the grace period.
+    pub(crate) fn guards_bucket(&self) -> bool {
+        has_bucket_guards(&self.image.load())
+    }
+
+    /// The grace period of objects with records, in milliseconds.
+    pub(crate) fn delete_delay_ms(&self) -> i64 {
+        if self.guards_bucket() { i64::try_from(self.config().delete_delay.as_millis()).unwrap_or(i64::MAX) } else { 0 }
     }
 
     /// Whether the cluster only reads the bucket: it is a rehearsal, or another one has taken over.

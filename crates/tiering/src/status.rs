@@ -20,6 +20,8 @@ pub struct BucketStatus {
     pub is_read_only: bool,
     /// Why the broker cannot use it, as of the last look. That is at most a round of the uploads ago.
     pub problem: Option<String>,
+    /// Why another broker seems to use another bucket.
+    pub mismatch: Option<String>,
     /// The size of the downloaded records that the broker keeps.
     pub cached_bytes: u64,
 }

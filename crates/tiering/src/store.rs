@@ -8,18 +8,23 @@ use bytes::Bytes;
 use dohle_bucket::{Bucket, BucketError, Version};
 use dohle_log::LogState;
 use dohle_metadata::BucketClaim;
+use dohle_metadata::bucket_tokens::BucketTokens;
 use dohle_model::{Offset, PartitionIndex, TopicId};
+use futures_util::future::try_join;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId};
 use crate::segment_index::SegmentIndex;
+use crate::token::KnownTokens;
 
 /// A cluster begins no write unless it has seen within this time that it is still the owner.
 pub const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Has the generation of the cluster that has taken over, as text. It is missing until one does.
 const OWNER: &str = "owner";
+/// An empty log passes over so many of the last segments at most, if their snapshots are missing.
+const SKIPPED_SEGMENTS_MAX: usize = 16;
 
 /// A cluster's folder in a bucket. The names that its methods take are relative to that folder.
 #[derive(Debug)]
@@ -28,6 +33,10 @@ pub struct Store {
     claim: BucketClaim,
     /// When the owner was last asked for, and its generation.
     owner: Mutex<Option<(Instant, u32)>>,
+    /// `None` in a command, and in a cluster that only reads.
+    pub(crate) tokens: Option<KnownTokens>,
+    /// When the token was last asked for, and why it forbids writes.
+    token_check: Mutex<Option<(Instant, Option<TieringError>)>>,
 }
 
 impl Store {
@@ -37,7 +46,13 @@ impl Store {
     /// Reads nothing yet.
     #[must_use]
     pub fn new(bucket: Arc<dyn Bucket>, claim: BucketClaim) -> Arc<Self> {
-        Arc::new(Self { bucket, claim, owner: Mutex::new(None) })
+        Arc::new(Self { bucket, claim, owner: Mutex::new(None), tokens: None, token_check: Mutex::new(None) })
+    }
+
+    /// The store of a broker, which also obeys the token. Its metadata has these `tokens` now.
+    pub(crate) fn of_broker(bucket: Arc<dyn Bucket>, claim: BucketClaim, tokens: BucketTokens) -> Arc<Self> {
+        let tokens = (!claim.is_read_only).then(|| KnownTokens::new(tokens));
+        Arc::new(Self { bucket, claim, owner: Mutex::new(None), tokens, token_check: Mutex::new(None) })
     }
 
     /// The folder, and this cluster's right to it.
@@ -67,14 +82,36 @@ impl Store {
             return Err(TieringError::ReadOnly);
         }
         let is_known = || self.owner.lock().is_some_and(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL);
-        if !is_known() && !self.is_taken_over() {
-            self.owner().await?;
-            if !is_known() {
+        if !(is_known() && self.recent_token_check().is_some()) && !self.is_taken_over() {
+            let asked_at = Instant::now();
+            let (_, objection) = try_join(self.owner(), self.check_token()).await?;
+            // A broker that waits for a renewal must not miss it.
+            if objection == Some(TieringError::NotReady) && !self.is_taken_over() {
+                return Err(TieringError::NotReady);
+            }
+            *self.token_check.lock() = Some((asked_at, objection));
+        }
+        if self.is_taken_over() {
+            return Err(TieringError::TakenOver);
+        }
+        match self.recent_token_check().filter(|_| is_known()) {
+            Some(None) => Ok(&*self.bucket),
+            Some(Some(objection)) => Err(objection),
+            None => {
                 let slow = format!("reading {} took more than {OWNER_CHECK_INTERVAL:?}", self.key(OWNER));
-                return Err(BucketError::Unavailable(slow).into());
+                Err(BucketError::Unavailable(slow).into())
             }
         }
-        if self.is_taken_over() { Err(TieringError::TakenOver) } else { Ok(&*self.bucket) }
+    }
+
+    fn recent_token_check(&self) -> Option<Option<TieringError>> {
+        let check = self.token_check.lock();
+        check.as_ref().filter(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL).map(|it| it.1.clone())
+    }
+
+    /// Forgets an objection, because the token has been replaced.
+    pub(crate) fn forget_token_check(&self) {
+        self.token_check.lock().take_if(|(_, objection)| objection.is_some());
     }
 
     /// Whether a later generation is known to own the folder.
@@ -215,21 +252,40 @@ impl RemotePartition {
         index.filter(|index| index.offsets() == Some(stored)).ok_or(TieringError::Damaged(key))
     }
 
-    /// Reads what an empty log needs to continue at [`Manifest::restorable_end`].
+    /// Reads what an empty log needs to continue at [`Manifest::restorable_end`]. If the snapshot there is missing or
+    /// damaged, the log continues after an earlier segment, and the second value says why.
     ///
     /// # Errors
-    /// The bucket's, or that the snapshot is missing or damaged.
-    pub async fn restorable_state(&self, manifest: &Manifest) -> Result<LogState, TieringError> {
-        let (log_start_offset, offset, epochs) =
-            (manifest.offsets.start, manifest.restorable_end(), manifest.epochs.clone());
-        let mut state = LogState { log_start_offset, offset, epochs, producer_snapshot: Bytes::new() };
-        if let Some(key) = manifest.last_restorable().map(|segment| self.snapshot_key(segment.id)) {
-            state.producer_snapshot = self.get(&key).await?;
-            if state.producer_snapshot.is_empty() || !state.is_valid() {
-                return Err(TieringError::Damaged(key));
+    /// The bucket's, or that the snapshots of all recent segments are missing or damaged.
+    pub async fn restorable_state(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<(LogState, Option<TieringError>), TieringError> {
+        let log_start_offset = manifest.offsets.start;
+        let epochs = manifest.epochs.clone();
+        let mut state =
+            LogState { log_start_offset, offset: log_start_offset, epochs, producer_snapshot: Bytes::new() };
+        let mut damage = None;
+        for (skipped_count, segment) in manifest.restorable().enumerate() {
+            if let Some(damage) = damage.take_if(|_| skipped_count > SKIPPED_SEGMENTS_MAX) {
+                return Err(damage);
             }
+            let key = self.snapshot_key(segment.id);
+            let Some(object) = self.store.bucket.get(&key).await? else {
+                damage.get_or_insert(TieringError::Missing(key));
+                continue;
+            };
+            let found = LogState { offset: segment.stored_end, producer_snapshot: object.bytes, ..state.clone() };
+            if !found.producer_snapshot.is_empty() && found.is_valid() {
+                state = found;
+                break;
+            }
+            damage.get_or_insert(TieringError::Damaged(key));
         }
-        Ok(state)
+        match damage {
+            Some(damage) if state.offset == log_start_offset => Err(damage),
+            damage => Ok((state, damage)),
+        }
     }
 
     /// Lists the segments that have a folder, whether or not the manifest has them.

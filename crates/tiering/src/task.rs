@@ -1,7 +1,9 @@
 //! The task of a tiered replica. Each round does what its role asks for, one step after the other.
 
+mod garbage;
 mod leading;
 mod progress;
+mod restoring;
 mod upload;
 
 use std::sync::Arc;
@@ -16,8 +18,9 @@ use tokio::time::{Instant, timeout_at};
 
 use self::leading::Leadership;
 pub(crate) use self::progress::Progress;
+use self::restoring::Wait;
 use crate::error::TieringError;
-use crate::manifest::{LocalLog, Manifest};
+use crate::manifest::LocalLog;
 use crate::services::TieredReplica;
 use crate::status::RemoteCount;
 
@@ -46,11 +49,12 @@ impl ReplicaTask {
     /// Runs until the partition is closed.
     pub(crate) async fn run(self) {
         let mut leadership = None;
+        let mut restoring = None;
         let mut failures = 0;
         while !self.partition.is_closed() {
             let before = self.circumstances();
             // Boxed, so that a task that waits is small.
-            let result = Box::pin(self.round(&mut leadership)).await;
+            let result = Box::pin(self.round(&mut leadership, &mut restoring)).await;
             if self.circumstances() != before {
                 continue;
             }
@@ -83,14 +87,18 @@ impl ReplicaTask {
             _ => Backoff::new(config.retry_backoff, config.retry_backoff_max).pause_after(failures - 1),
         };
         pause = pause.min(config.copy_max_age.map_or(Duration::from_hours(24), |age| age / 8));
-        if self.partition.reader().is_unconfirmed() {
+        if self.partition.reader().is_unconfirmed() || self.partition.restoring_epoch().is_some() {
             pause = pause.min(RESTORING_PAUSE_MAX);
         }
         // Partitions that have started together drift apart.
         pause - jitter(pause / 10, &*services.environment.randomness)
     }
 
-    async fn round(&self, leadership: &mut Option<Leadership>) -> Result<Backlog, TieringError> {
+    async fn round(
+        &self,
+        leadership: &mut Option<Leadership>,
+        restoring: &mut Option<Wait>,
+    ) -> Result<Backlog, TieringError> {
         let config = self.partition.config();
         let reader = self.partition.reader();
         let epoch = self.partition.leader_epoch();
@@ -99,7 +107,7 @@ impl ReplicaTask {
             *self.replica.progress.lock() = Progress::of(epoch);
         }
         if let Some(epoch) = self.partition.restoring_epoch() {
-            let restored = self.restore(epoch).await;
+            let restored = self.restore(epoch, restoring).await;
             self.replica.count_attempt(RemoteCount::BuildStateRequests, RemoteCount::BuildStateErrors, &restored);
             return restored.map(|()| Backlog::None);
         }
@@ -132,6 +140,11 @@ impl ReplicaTask {
         self.replica.services.environment.clock.now_ms()
     }
 
+    /// The time for the start of a grace period, which a clock that is behind would shorten.
+    fn timestamp_ms(&self) -> i64 {
+        self.replica.services.replicas.upgrade().map_or_else(|| self.now_ms(), |replicas| replicas.timestamp_ms())
+    }
+
     /// Removes the records that `choose` names while the log is locked.
     async fn remove_records(
         &self,
@@ -162,31 +175,6 @@ impl ReplicaTask {
             self.partition.wake_watchers();
         }
         Ok(())
-    }
-
-    /// Lets an elected replica without records continue after those in the bucket.
-    async fn restore(&self, epoch: LeaderEpoch) -> Result<(), TieringError> {
-        let remote = self.replica.remote()?;
-        let permit = self.replica.services.manifests.acquire().await;
-        let manifest = match remote.manifest().await? {
-            Some((manifest, _)) => manifest,
-            None if remote.stored_segments().await?.is_empty() => {
-                // In another bucket than that of a restored cluster, every partition would seem empty.
-                remote.store.owner().await?;
-                Manifest::default()
-            }
-            // A new manifest would turn the last copy of the records into garbage.
-            None => return Err(TieringError::Missing(remote.manifest_key())),
-        };
-        if manifest.leader_epoch > epoch {
-            return Err(TieringError::LaterLeader(manifest.leader_epoch));
-        }
-        let mut state = remote.restorable_state(&manifest).await?;
-        drop((manifest, permit));
-        let own_start = self.partition.reader().log_start_offset();
-        state.log_start_offset = state.log_start_offset.max(own_start);
-        let state = Some(state).filter(|state| state.offset > own_start);
-        self.on_disk(move |partition| partition.finish_restoring(epoch, state.as_ref())).await
     }
 
     /// Follows the retention of the cluster that owns the bucket.

@@ -7,12 +7,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use dohle_client::Admin;
 use dohle_client::admin::{ClusterDamage, DamagedRecords, counted};
-use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
-use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+use crate::recover_options::{ClusterOptions, confirm, finish};
+use crate::tool::{Ended, Failure, block_on};
 
+const RIGHTS: &str = "Describe on the topic, and Alter on the cluster";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a long check says that it goes on.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,13 +24,8 @@ const REPAIR_PATIENCE: Duration = Duration::from_secs(10);
 /// The options of `dohle recover check`.
 #[derive(Debug, Args)]
 pub struct CheckOptions {
-    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-
-    /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
 
     /// The topic
     #[arg(long, value_name = "TOPIC")]
@@ -61,40 +58,16 @@ pub struct AcceptLossOptions {
 /// Runs `dohle recover check`, and returns its exit status.
 #[must_use]
 pub fn check_replicas(options: &CheckOptions) -> ExitCode {
-    finish(block_on(check(options, &mut std::io::stdout())))
+    finish(block_on(check(options, &mut std::io::stdout())), RIGHTS)
 }
 
 /// Runs `dohle recover accept-loss`, and returns its exit status.
 #[must_use]
 pub fn accept_loss(options: &AcceptLossOptions) -> ExitCode {
-    finish(block_on(accept(options, &mut std::io::stdin().lock(), &mut std::io::stdout())))
-}
-
-fn finish(ended: Ended) -> ExitCode {
-    let ended = ended.map_err(|failure| match failure {
-        Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
-            "{} The command needs Describe on the topic, and Alter on the cluster.",
-            error.message()
-        )),
-        Failure::Client(ClientError::Unsupported(_)) => {
-            Failure::text("The brokers run Apache Kafka or an earlier release.")
-        }
-        Failure::Client(error) => Failure::text(error.message()),
-        other => other,
-    });
-    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+    finish(block_on(accept(options, &mut std::io::stdin().lock(), &mut std::io::stdout())), RIGHTS)
 }
 
 impl CheckOptions {
-    fn admin(&self) -> Result<Admin, Failure> {
-        let mut properties = optional_properties(self.command_config.as_deref())?;
-        match &self.bootstrap_server {
-            Some(servers) => properties.set("bootstrap.servers", servers),
-            None => properties.set_default("bootstrap.servers", "localhost:9092"),
-        }
-        Ok(Admin::new(prepare(&properties, "dohle-recover")?))
-    }
-
     /// The brokers of each selected partition.
     async fn replicas(&self, admin: &Admin) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
         let topic = &self.topic;
@@ -120,7 +93,7 @@ impl CheckOptions {
 }
 
 async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
-    let admin = options.admin()?;
+    let admin = options.cluster.admin()?;
     let replicas = options.replicas(&admin).await?;
     let before = options.damage(&admin).await?;
     let mut begun = admin.check_replicas(&options.topic, options.partition).await?;
@@ -172,7 +145,7 @@ async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
 }
 
 async fn accept(options: &AcceptLossOptions, input: &mut dyn BufRead, out: &mut dyn Write) -> Ended {
-    let admin = options.selection.admin()?;
+    let admin = options.selection.cluster.admin()?;
     options.selection.replicas(&admin).await?;
     let damage = options.selection.damage(&admin).await?;
     let is_given_up =
@@ -234,16 +207,4 @@ fn overlaps_any(records: &DamagedRecords, damage: &ClusterDamage) -> bool {
         is_same_replica && other.offsets.start < records.offsets.end && records.offsets.start < other.offsets.end
     };
     !damage.brokers.contains_key(&records.broker) || damage.records.iter().any(overlaps)
-}
-
-fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Failure> {
-    write!(out, "Type yes to go on: ")?;
-    out.flush()?;
-    let mut answer = String::new();
-    input.read_line(&mut answer)?;
-    writeln!(out)?;
-    if answer.trim().eq_ignore_ascii_case("yes") {
-        return Ok(());
-    }
-    Err(Failure::text("Nothing was changed, because the answer was not yes. Without a terminal, add --yes."))
 }

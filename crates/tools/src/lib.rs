@@ -5,6 +5,7 @@
 //! that scripts read is the same to the blank; only help, which people read, has its own words.
 
 mod balance;
+mod bucket_claim;
 mod commands;
 mod completion;
 mod console;
@@ -56,6 +57,7 @@ mod offset_deletion;
 mod offset_plan;
 mod options;
 mod payloads;
+mod recover_options;
 mod segment_file;
 mod share_consumer;
 mod signals;
@@ -78,6 +80,7 @@ use clap::CommandFactory;
 use tool::{Ended, Output, end};
 
 pub use balance::{DrainOptions, RebalanceOptions, drain, rebalance};
+pub use bucket_claim::{ClaimBucketOptions, claim_bucket};
 pub use clap_complete::Shell;
 pub use completion::completion_script;
 pub use damaged_records::{AcceptLossOptions, CheckOptions, accept_loss, check_replicas};

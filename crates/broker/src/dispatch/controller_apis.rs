@@ -16,9 +16,9 @@ use dohle_protocol::messages::{
     DescribeAclsRequest, DescribeClusterRequest, DescribeConfigsRequest, DescribeDelegationTokenRequest,
     DescribeQuorumOutageRequest, DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest,
     FollowMetadataRequest, IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
-    RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
-    UpdateMirrorRequest, UpdateRaftVoterRequest,
+    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest, UnregisterBrokerRequest, UnregisterControllerRequest,
+    UpdateFeaturesRequest, UpdateMirrorRequest, UpdateRaftVoterRequest,
 };
 use dohle_protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request as _, VersionRange};
 use dohle_security::{InvalidIdentity, Operation};
@@ -86,6 +86,7 @@ served! {
         RestoreTopicRequest,
         AlterMirrorRequest,
         UpdateMirrorRequest,
+        RenewBucketTokenRequest,
     }
     answered {
         ApiVersionsRequest => describe_apis,

@@ -56,10 +56,10 @@ impl ColdRead {
 }
 
 /// Finds the offset, timestamp and leader epoch of the first record below `end` from `timestamp` on. It waits for
-/// downloads until `deadline`, without holding a thread.
+/// downloads until `deadline`, without holding a thread. `None` stands for the largest timestamp.
 pub(crate) async fn offset_for_timestamp(
     partition: &Arc<Partition>,
-    timestamp: i64,
+    timestamp: Option<i64>,
     end: Offset,
     deadline: Instant,
 ) -> Result<Option<(Offset, i64, LeaderEpoch)>, ErrorCode> {
@@ -68,7 +68,8 @@ pub(crate) async fn offset_for_timestamp(
         let log = Arc::clone(partition);
         let search = move || {
             let _reading = log.directory().reading();
-            log.reader().offset_for_timestamp(timestamp, end)
+            let reader = log.reader();
+            timestamp.map_or_else(|| reader.max_timestamp(end), |timestamp| reader.offset_for_timestamp(timestamp, end))
         };
         let found = partition.directory().read_for(Fetcher::Consumer, None, search).await;
         match found.ok_or(ErrorCode::KafkaStorageError)? {

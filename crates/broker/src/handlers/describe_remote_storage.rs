@@ -64,7 +64,13 @@ pub(crate) async fn handle(
         if access.as_ref().is_some_and(|it| !it.permits_on_cluster(Operation::Describe)) {
             response.bucket = None;
             let of_entries = entries.iter_mut().map(|entry| &mut entry.problem);
-            for problem in of_entries.chain([&mut response.problem, &mut response.backup_problem]).flatten() {
+            let of_bucket = [
+                &mut response.problem,
+                &mut response.backup_problem,
+                &mut response.deletion_problem,
+                &mut response.mismatch,
+            ];
+            for problem in of_entries.chain(of_bucket).flatten() {
                 HIDDEN_PROBLEM.clone_into(problem);
             }
         }
@@ -85,6 +91,8 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
         problem: bucket.problem,
         backup_age_ms: backup_age.map_or(-1, milliseconds_field),
         backup_problem,
+        deletion_problem: broker.backups.lock().deletion_problem.clone(),
+        mismatch: bucket.mismatch,
         copy_max_age_ms: copy_max_age.map_or(-1, milliseconds_field),
         ..Default::default()
     }

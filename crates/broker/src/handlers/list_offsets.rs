@@ -128,7 +128,7 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ListOffsetsReq
         let mut searches = Vec::new();
         for (answer, (asked, partition)) in answers.iter_mut().flat_map(|(_, partitions)| partitions) {
             if let Ok(partition) = partition
-                && asked.timestamp >= 0
+                && (asked.timestamp >= 0 || asked.timestamp == MAX_TIMESTAMP)
                 && answer.error_code == ErrorCode::ReplicaNotAvailable.code()
             {
                 searches.push(async move {
@@ -273,6 +273,7 @@ async fn search_remote(
     asker: FetchIsolation,
     deadline: Instant,
 ) -> Result<TimestampAndOffset, ErrorCode> {
+    let timestamp = Some(timestamp).filter(|timestamp| *timestamp != MAX_TIMESTAMP);
     let found = offset_for_timestamp(partition, timestamp, asker.end(partition), deadline).await?;
     conclude(partition, found, partition.check_leadership(None).map_err(|error| error.error_code())?, version, asker)
 }

@@ -17,6 +17,7 @@ pub(crate) mod api_versions;
 mod authorized_operations;
 mod check_mirror;
 mod check_replicas;
+mod claim_bucket;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 pub(crate) mod controller;
@@ -120,19 +121,19 @@ use dohle_protocol::messages::{
     AcceptLossRequest, AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddRaftVoterRequest,
     AlterClientQuotasRequest, AlterConfigsRequest, AlterMirrorRequest, AlterPartitionReassignmentsRequest,
     AlterReplicaLogDirsRequest, AlterShareGroupOffsetsRequest, AlterUserScramCredentialsRequest, ApiVersionsRequest,
-    CheckMirrorRequest, CheckReplicasRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
-    CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupStateRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
-    DescribeClientsRequest, DescribeClockRequest, DescribeClusterRequest, DescribeConfigsRequest,
-    DescribeDamageRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest, DescribeGroupsRequest,
-    DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest, DescribeMirrorsRequest,
-    DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest, DescribeProducersRequest,
-    DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest, DescribeRebalancesRequest,
-    DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest, DescribeShareGroupOffsetsRequest,
-    DescribeStrayPartitionsRequest, DescribeTopicPartitionsRequest, DescribeTrafficRequest,
-    DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest, EndTxnRequest,
-    ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
+    CheckMirrorRequest, CheckReplicasRequest, ClaimBucketRequest, ConsumerGroupDescribeRequest,
+    ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest,
+    CreateTopicsRequest, CutOverMirrorRequest, DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupStateRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    DescribeClientQuotasRequest, DescribeClientsRequest, DescribeClockRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeDamageRequest, DescribeDelegationTokenRequest, DescribeGroupLagRequest,
+    DescribeGroupsRequest, DescribeLagHistoryRequest, DescribeLagRequest, DescribeLogDirsRequest,
+    DescribeMirrorsRequest, DescribeOpenTransactionsRequest, DescribeOutOfSyncReplicasRequest,
+    DescribeProducersRequest, DescribeProgramsRequest, DescribeQuorumOutageRequest, DescribeQuorumRequest,
+    DescribeRebalancesRequest, DescribeRemoteStorageRequest, DescribeShareGroupHealthRequest,
+    DescribeShareGroupOffsetsRequest, DescribeStrayPartitionsRequest, DescribeTopicPartitionsRequest,
+    DescribeTrafficRequest, DescribeTransactionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
+    EndTxnRequest, ExpireDelegationTokenRequest, FetchLogStateRequest, FetchRepairRequest, FindCoordinatorRequest,
     GetTelemetrySubscriptionsRequest, HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
     InitializeShareGroupStateRequest, JoinGroupRequest, LeaveGroupRequest, ListConfigResourcesRequest,
     ListGroupsRequest, ListOffsetsRequest, ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
@@ -266,6 +267,7 @@ handlers! {
     fetch_log_state: FetchLogStateRequest,
     accept_loss: AcceptLossRequest,
     check_replicas: CheckReplicasRequest,
+    claim_bucket: ClaimBucketRequest,
     describe_clock: DescribeClockRequest,
     describe_damage: DescribeDamageRequest,
     fetch_repair: FetchRepairRequest,

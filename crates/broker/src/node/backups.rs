@@ -18,12 +18,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::metadata::internal_topics::CONSUMER_OFFSETS;
-use crate::state::BrokerState;
+use crate::state::{BackupStatus, BrokerState};
 
 /// The longest pause while backups are not current.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two looks for late writes to deleted topics doubles up to this.
 const SWEEP_PAUSE_MAX: Duration = Duration::from_hours(24);
+/// So many failed attempts in a row make a finding.
+const LASTING_FAILURES: u64 = 2;
 
 /// The task of a broker with a bucket.
 pub(super) struct Backups {
@@ -34,8 +36,9 @@ pub(super) struct Backups {
     image: Arc<ArcSwap<Image>>,
     groups: GroupCoordinator,
     remote_logs: Arc<RemoteLogManager>,
-    status: Arc<Mutex<(Option<Instant>, Option<String>)>>,
-    /// The topics whose deletion is part of the stored metadata, so that no restore will ask for their records.
+    status: Arc<Mutex<BackupStatus>>,
+    /// The topics whose deletion is part of the stored metadata, so that no restore will ask for their records, and
+    /// whose grace period has ended.
     deletable: watch::Sender<BTreeSet<TopicId>>,
 }
 
@@ -76,6 +79,9 @@ impl Backups {
             let (began, image) = (Instant::now(), self.image.load_full());
             let (duties, mut has_failed) = (self.duties(&image), false);
             let rebuilt_at = rebuilt_at(&image);
+            if !self.is_first(&image) {
+                self.deletable.send_if_modified(|known| !std::mem::take(known).is_empty());
+            }
             writers.retain(|duty, _| duties.contains(duty));
             // One at a time, which bounds the memory.
             for &duty @ (subject, _) in &duties {
@@ -89,13 +95,15 @@ impl Backups {
                 has_failed = true;
                 // Short failures are usual when leaders change.
                 let lasts = failing_since.get_or_insert(began).elapsed() >= RETRY_PAUSE;
-                if lasts && self.status.lock().1.replace(error.to_string()).is_none() {
+                if lasts && self.status.lock().problem.replace(error.to_string()).is_none() {
                     tracing::warn!(%error, "cannot back up the metadata or committed offsets; retrying");
                 }
             }
             if !has_failed {
                 failing_since = None;
-                *self.status.lock() = ((!duties.is_empty()).then_some(began), None);
+                let mut status = self.status.lock();
+                status.current_at = (!duties.is_empty()).then_some(began);
+                status.problem = None;
             }
             drop(image);
             sleep(if has_failed { self.interval.min(RETRY_PAUSE) } else { self.interval }).await;
@@ -135,7 +143,7 @@ impl Backups {
         let backup = Backup { generation: store.claim().generation, position, taken_at_ms, content };
         writer.write(store, &backup).await?;
         if subject == Subject::Metadata {
-            let deleted = BTreeSet::from_iter(image.deleted_remote_topics());
+            let deleted = BTreeSet::from_iter(image.remote_topics_deleted_by(self.remote_logs.latest_deletable_ms()));
             self.deletable.send_if_modified(|known| std::mem::replace(known, deleted) != *known);
         }
         Ok(())
@@ -144,30 +152,34 @@ impl Backups {
     async fn sweep_deleted_topics(&self) {
         let mut deletable = self.deletable.subscribe();
         let mut backoff = Backoff::new(self.interval, SWEEP_PAUSE_MAX);
-        let mut has_failed = false;
+        let mut failures = 0;
         loop {
             let has_changed = timeout(backoff.next_pause(), deletable.changed()).await.is_ok();
             let topics = deletable.borrow_and_update().clone();
-            let swept = self.sweep(&topics).await;
-            if let (Err(error), false) = (&swept, has_failed) {
+            let error = self.sweep(&topics).await.err();
+            failures = if error.is_some() { failures + 1 } else { 0 };
+            if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
                 tracing::warn!(%error, "cannot remove a deleted topic from the bucket; retrying");
             }
-            has_failed = swept.is_err();
-            if has_changed || has_failed {
+            if has_changed || error.is_some() {
                 backoff.reset();
             }
+            let lasting = error.filter(|_| failures >= LASTING_FAILURES);
+            self.status.lock().deletion_problem = lasting.map(|error| error.to_string());
         }
     }
 
     /// Costs one listing if nothing is left of these topics.
     async fn sweep(&self, topics: &BTreeSet<TopicId>) -> Result<(), TieringError> {
         let Some(store) = self.remote_logs.writable_store().filter(|_| !topics.is_empty()) else { return Ok(()) };
+        // An object that the store holds must not keep those of other topics.
+        let mut result = Ok(());
         for topic in store.stored_topics().await?.intersection(topics) {
             let removal = BucketRemoval::deleted_topic(*topic, &self.image.load());
             if let Some(removal) = removal {
-                store.remove(removal).await?;
+                result = result.and(store.remove(removal).await);
             }
         }
-        Ok(())
+        result
     }
 }

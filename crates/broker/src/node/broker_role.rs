@@ -51,6 +51,7 @@ use crate::metadata::published::PublishedMetadata;
 use crate::metadata::topic_creation::TopicCreation;
 use crate::node::address_quotas;
 use crate::node::backups::Backups;
+use crate::node::bucket_tokens::BucketTokens;
 use crate::node::connection_settings::FollowedLimits;
 use crate::node::context::NodeContext;
 use crate::node::dynamic_settings::DynamicSettings;
@@ -345,8 +346,11 @@ fn broker_state(
             environment: environment.clone(),
             effective: Arc::clone(&effective),
             replicas: Arc::clone(&replicas),
+            image: Arc::clone(&image),
+            broker_epoch: peers.broker_epoch,
+            controller: Arc::new(BucketTokens(controller.clone())),
         };
-        RemoteLogManager::start(options, &image.load())
+        RemoteLogManager::start(options)
     });
     let destination = MirrorDestination {
         peers: Arc::clone(&peers),

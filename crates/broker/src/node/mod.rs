@@ -7,6 +7,7 @@ mod address_quotas;
 mod auto_balance;
 mod backups;
 pub(crate) mod broker_role;
+mod bucket_tokens;
 pub(crate) mod connection_settings;
 mod context;
 mod controller_registration;

@@ -91,6 +91,7 @@ fn is_safe_to_repeat(api_key: ApiKey) -> bool {
                 | ApiKey::AssignReplicasToDirs
                 | ApiKey::AllocateProducerIds
                 | ApiKey::DescribeQuorum
+                | ApiKey::RenewBucketToken
                 | ApiKey::ReportLogs
                 | ApiKey::UpdateMirror
         )

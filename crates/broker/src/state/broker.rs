@@ -63,8 +63,7 @@ pub(crate) struct BrokerState {
     pub(crate) replicas: Arc<ReplicaManager>,
     /// `None` on a broker without a bucket.
     pub(crate) remote_logs: Option<Arc<RemoteLogManager>>,
-    /// When all backups of this broker were last current, and why they are not now.
-    pub(crate) backups: Arc<Mutex<(Option<Instant>, Option<String>)>>,
+    pub(crate) backups: Arc<Mutex<BackupStatus>>,
     pub(crate) mirrors: Arc<MirrorManager>,
     pub(crate) coordinators: Coordinators,
     pub(crate) controller: ControllerHandle,
@@ -93,11 +92,22 @@ pub(crate) struct BrokerState {
     pub(crate) outages: OutageWatch,
 }
 
+/// How far a broker is with its backups, and with removing deleted topics from the bucket.
+#[derive(Debug, Default)]
+pub(crate) struct BackupStatus {
+    /// When all its backups were last current.
+    pub(crate) current_at: Option<Instant>,
+    /// Why they are not now.
+    pub(crate) problem: Option<String>,
+    /// Why the objects of a deleted topic stay.
+    pub(crate) deletion_problem: Option<String>,
+}
+
 impl BrokerState {
     /// The time since all backups of this broker were current, unless that is unknown or it has none to make, and the
     /// reason why they fail.
     pub(crate) fn backup_status(&self) -> (Option<Duration>, Option<String>) {
-        let (current_at, problem) = self.backups.lock().clone();
-        (current_at.map(|at| at.elapsed()), problem)
+        let status = self.backups.lock();
+        (status.current_at.map(|at| at.elapsed()), status.problem.clone())
     }
 }

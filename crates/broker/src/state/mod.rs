@@ -3,5 +3,5 @@
 mod broker;
 mod controller;
 
-pub(crate) use broker::BrokerState;
+pub(crate) use broker::{BackupStatus, BrokerState};
 pub(crate) use controller::ControllerState;

@@ -8,6 +8,7 @@ mod archive;
 mod auto_balance;
 mod bad_days;
 mod blocking;
+mod bucket_guards;
 mod cases;
 mod catching_up;
 mod changing_acls;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::{join, select};
@@ -24,7 +25,7 @@ use crate::world::Cluster;
 /// The properties of nodes with a bucket. Uploads and backups take seconds instead of minutes.
 pub(crate) const BUCKET_PROPERTIES: &str = "remote.log.storage.system.enable=true\n\
     remote.log.manager.task.interval.ms=700\nremote.log.manager.task.retry.backoff.max.ms=2000\n\
-    remote.log.backup.interval.ms=5000\n";
+    remote.log.backup.interval.ms=5000\nremote.log.delete.delay.ms=4000\n";
 
 /// The numbers of the clusters.
 const MAIN: u8 = 0;
@@ -147,6 +148,9 @@ impl<'a> Stage<'a> {
     /// Creates the topics of its clients, and starts the cluster of the mirror.
     pub(crate) async fn prepare(&self) {
         let (scenario, main) = (self.scenario, self.main());
+        if self.guards_bucket() {
+            main.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        }
         // Aging replaces the files of this topic, so the bucket must not have seen them.
         main.configure(TOPIC, &scenario.tiering_of(TOPIC)).await;
         if scenario.clients.contains(&Clients::Archive) {
@@ -161,6 +165,12 @@ impl<'a> Stage<'a> {
             mirror.set_distance(main);
             mirror.start_all().await;
         }
+    }
+
+    /// Whether the main cluster has a token and a grace period. A mirror sets a level of its own.
+    pub(crate) fn guards_bucket(&self) -> bool {
+        let scenario = self.scenario;
+        scenario.has_bucket && scenario.mirror.is_none() && scenario.randomness % 3 > 0
     }
 
     pub(crate) async fn begin_tiering(&self) {

@@ -14,12 +14,12 @@ use crate::site::operator::{PREFERRED, UNCLEAN};
 use crate::site::records::LATEST;
 use crate::site::{Layout, Partition, Site, simulate_with_bucket, until, wait_for};
 
-const PARTITION: Partition = (ARCHIVE, 0);
+pub(crate) const PARTITION: Partition = (ARCHIVE, 0);
 const BROKERS: [u8; 3] = [2, 3, 4];
 /// Many rounds of the replicas' tasks.
-const ROUNDS: Duration = Duration::from_secs(10);
+pub(crate) const ROUNDS: Duration = Duration::from_secs(10);
 /// Node 1 is the controller and the coordinator, and the only one that keeps its data whatever happens.
-const LAYOUT: Layout = Layout { nodes: 4, controllers: 1, properties: "" };
+pub(crate) const LAYOUT: Layout = Layout { nodes: 4, controllers: 1, properties: "" };
 
 /// Creates a partition on nodes 2 and 3, with four offsets in each segment.
 async fn prepare(site: &Site<'_>, local_bytes: &str) {
@@ -38,7 +38,7 @@ async fn produce(writer: &mut Writer<'_>, count: usize) {
     }
 }
 
-async fn wait_for_local_start(site: &Site<'_>, node: u8, start: i64) {
+pub(crate) async fn wait_for_local_start(site: &Site<'_>, node: u8, start: i64) {
     wait_for(async || site.first_segment(node, PARTITION), |first| *first == start).await;
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dohle_protocol::messages::describe_remote_storage_response::RemoteEntry;
-use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
+use dohle_protocol::messages::{ClaimBucketRequest, DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 
 use super::own_apis::time_in;
 use super::{Admin, Finding, FindingCode, Subject, UnansweredBrokers, counted, named};
@@ -42,6 +42,10 @@ pub struct BucketState {
     pub backup_age: Option<Duration>,
     /// Why they are behind.
     pub backup_problem: Option<String>,
+    /// Why the objects of a deleted topic stay.
+    pub deletion_problem: Option<String>,
+    /// Why another broker seems to use another bucket.
+    pub mismatch: Option<String>,
     /// `remote.log.copy.max.age.ms`. `None` if there is no limit.
     pub copy_max_age: Option<Duration>,
 }
@@ -135,6 +139,8 @@ impl RemoteStorage {
                 problem: response.problem,
                 backup_age: time_in(response.backup_age_ms),
                 backup_problem: response.backup_problem,
+                deletion_problem: response.deletion_problem,
+                mismatch: response.mismatch,
                 copy_max_age: time_in(response.copy_max_age_ms),
             };
             self.buckets.insert(broker, bucket);
@@ -169,6 +175,12 @@ impl RemoteStorage {
         if let count @ 1.. = overdue.clone().map(|(_, log)| log.overdue_partitions).sum::<i64>() {
             findings.push(TieringFinding::UploadsOverdue(overdue.map(|(name, _)| name.clone()).collect(), count));
         }
+        // A broker that cannot use the bucket writes nothing for the others to find.
+        let mismatched = working.clone().filter(|_| working_ids.len() == self.buckets.len());
+        let mismatched = mismatched.filter_map(|(id, it)| Some((*id, it.mismatch.as_ref()?)));
+        findings.extend(together(mismatched).map(|(brokers, reason)| TieringFinding::BucketsDiffer(brokers, reason)));
+        let undeleted = working.clone().filter_map(|(id, it)| Some((*id, it.deletion_problem.as_ref()?)));
+        findings.extend(together(undeleted).map(|(brokers, reason)| TieringFinding::DeletionFails(brokers, reason)));
         let behind = working.filter_map(|(id, it)| Some((*id, it.backup_problem.as_ref()?)));
         findings.extend(together(behind).map(|(brokers, reason)| TieringFinding::BackupsBehind(brokers, reason)));
         findings.into_iter().map(Finding::Tiering).collect()
@@ -194,6 +206,10 @@ pub enum TieringFinding {
     UploadsOverdue(Vec<String>, i64),
     /// The backups of these brokers fail or hang, those of the first one for this reason.
     BackupsBehind(Vec<i32>, String),
+    /// These brokers do not find what another one has written, the first one for this reason.
+    BucketsDiffer(Vec<i32>, String),
+    /// These brokers cannot remove a deleted topic from the bucket, the first one for this reason.
+    DeletionFails(Vec<i32>, String),
 }
 
 impl TieringFinding {
@@ -204,12 +220,18 @@ impl TieringFinding {
             Self::TopicsFailing(..) => FindingCode::TieringFails,
             Self::UploadsOverdue(..) => FindingCode::UploadsOverdue,
             Self::BackupsBehind(..) => FindingCode::BackupsBehind,
+            Self::BucketsDiffer(..) => FindingCode::BucketsDiffer,
+            Self::DeletionFails(..) => FindingCode::BucketDeletionFails,
         }
     }
 
     pub(super) fn subject(&self) -> Subject<'_> {
         match self {
-            Self::NoBucket(ids) | Self::BucketUnusable(ids, _) | Self::BackupsBehind(ids, _) => Subject::Brokers(ids),
+            Self::NoBucket(ids)
+            | Self::BucketUnusable(ids, _)
+            | Self::BackupsBehind(ids, _)
+            | Self::BucketsDiffer(ids, _)
+            | Self::DeletionFails(ids, _) => Subject::Brokers(ids),
             Self::TopicsFailing(names, _) | Self::UploadsOverdue(names, _) => Subject::Topics(names),
         }
     }
@@ -234,6 +256,11 @@ impl TieringFinding {
             Self::BackupsBehind(..) => {
                 "A restore would bring back older topics, users and offsets. Read the log of the broker."
             }
+            Self::BucketsDiffer(..) => {
+                "A partition that moves loses its remote records. Copy the objects into one bucket, and give all brokers \
+                 the same rsm.config settings."
+            }
+            Self::DeletionFails(..) => "Check the permissions on the bucket, and look for holds, locks and snapshots.",
         }
     }
 }
@@ -254,6 +281,8 @@ impl fmt::Display for TieringFinding {
             Self::BackupsBehind(ids, reason) => {
                 write!(f, "the backups of {} are behind: {reason}", named("broker", ids))
             }
+            Self::BucketsDiffer(_, reason) => write!(f, "the brokers do not see the same bucket: {reason}"),
+            Self::DeletionFails(_, reason) => write!(f, "a deleted topic stays in the bucket: {reason}"),
         }
     }
 }
@@ -267,6 +296,15 @@ impl Admin {
         let mut storage = RemoteStorage { unanswered, ..Default::default() };
         responses.into_iter().for_each(|(broker, response)| storage.add(broker, response));
         Ok(storage)
+    }
+
+    /// Returns why the token of the bucket keeps the cluster from writing, if it does. Unless `only_validates`, the
+    /// cluster then replaces that token.
+    pub async fn claim_bucket(&self, only_validates: bool) -> Result<Option<String>, ClientError> {
+        let cluster = self.cluster.without_retries().operation("claimBucket");
+        let response = cluster.call(Route::Any, &ClaimBucketRequest { validate_only: only_validates }).await?;
+        ClientError::check(response.error_code, response.error_message.as_deref())?;
+        Ok(response.problem)
     }
 
     /// The sums of one broker, which are empty if it lacks the API.

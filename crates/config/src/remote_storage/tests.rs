@@ -43,6 +43,8 @@ fn broker_settings_have_defaults_and_follow_dynamic_changes() {
         copy_max_age: Some(Duration::from_mins(15)),
         cache_bytes: 1 << 30,
         backup_interval: Duration::from_mins(1),
+        delete_delay: Duration::from_hours(24),
+        election_wait: None,
     };
     let dynamic = map("remote.log.manager.copy.max.bytes.per.second=7 follower.fetch.last.tiered.offset.enable=true");
     let config = validate_dynamic_settings(&server(SYSTEM), Layer::Default, &dynamic).unwrap();

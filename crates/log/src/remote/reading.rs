@@ -14,7 +14,7 @@ use crate::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
 
 impl LogReader {
-    fn remote_log(&self) -> Result<&Arc<dyn RemoteLog>, RemoteError> {
+    pub(crate) fn remote_log(&self) -> Result<&Arc<dyn RemoteLog>, RemoteError> {
         self.remote.log.get().ok_or_else(|| RemoteError::Unavailable("remote storage is not ready".into()))
     }
 

@@ -105,6 +105,12 @@ impl SealedSegment {
         &self.segments[self.at]
     }
 
+    /// Whether it has been synced.
+    #[must_use]
+    pub fn is_durable(&self) -> bool {
+        self.segment().is_durable()
+    }
+
     /// The time from which its age counts, in milliseconds since 1970. Blocks.
     ///
     /// # Errors

@@ -14,8 +14,8 @@ use dohle_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest,
     CreateAclsRequest, CreateDelegationTokenRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest,
     DeleteTopicsRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
-    RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest, UnregisterBrokerRequest,
-    UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
+    RenewBucketTokenRequest, RenewDelegationTokenRequest, ReportLoadRequest, ReportLogsRequest, RestoreTopicRequest,
+    UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest, UpdateMirrorRequest,
 };
 use futures_util::future::{BoxFuture, Shared};
 use tokio::sync::oneshot;
@@ -205,6 +205,12 @@ impl ControllerRequest for ReportLogsRequest {
 
     fn decide(&self, controller: &mut Controller, _: &Requester, now: Duration) -> Self::Response {
         controller.report_logs(self, now)
+    }
+}
+
+impl ControllerRequest for RenewBucketTokenRequest {
+    fn decide(&self, controller: &mut Controller, _: &Requester, _: Duration) -> Self::Response {
+        controller.renew_bucket_token(self)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use dohle_log::{LogState, PartitionLog, ReadError};
+use dohle_metadata::{LeaderRecoveryState, PartitionImage};
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::following::FollowingError;
@@ -28,10 +29,20 @@ impl Partition {
         !config.remote_storage_enable && config.remote_log_delete_on_disable && !self.may_have_stale_limits()
     }
 
-    /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the offsets of an
-    /// empty disk would cut off all remote records.
+    /// Whether this replica, which `image` makes the leader, may lack records that were committed.
+    pub(crate) fn may_be_behind(&self, image: &PartitionImage, rebuilt_epoch: Option<LeaderEpoch>) -> bool {
+        let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
+        // Each crash of a sole replica is followed by an unclean election, but it has synced all that it has uploaded.
+        let may_lack_records =
+            image.replicas.len() > 1 || self.has_lost_end() || self.reader().latest_epoch() < rebuilt_epoch;
+        image.leader_recovery_state == LeaderRecoveryState::Recovering && may_lack_records && !goes_on_leading
+    }
+
+    /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
+    /// empty or old log would cut off the later remote records.
     pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
-        self.reader().is_unconfirmed() && self.config().remote_storage_enable && state.leader_epoch().0 > 0
+        let may_be_behind = state.may_be_behind || self.reader().is_unconfirmed();
+        may_be_behind && self.config().remote_storage_enable && state.leader_epoch().0 > 0
     }
 
     /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.

@@ -185,8 +185,10 @@ impl<'a> Remover<'a> {
         aborting_in: Option<LeaderEpoch>,
     ) -> io::Result<()> {
         self.check_room_for_restart(state.producer_snapshot.len())?;
+        let reader = self.partition.reader();
+        let kept_from = if reader.log_end_offset() > state.offset { state.offset } else { reader.log_start_offset() };
         if let Some(keeper) = self.keeper() {
-            log.keep_segments(state.offset, keeper).map_err(halfway)?;
+            log.keep_segments(kept_from, keeper).map_err(halfway)?;
         }
         log.restart_after(state, aborting_in, self.now_ms).map_err(halfway)?;
         self.partition.flushes.on_truncated(Offset(0));

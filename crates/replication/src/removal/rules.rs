@@ -180,7 +180,10 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             require(state.is_valid(), state.offset, "the state before that offset is damaged")?;
             // The bucket need not have the records from that offset on.
             let has_later_records = offsets.log_end > state.offset.max(offsets.local_log_start);
-            Ok(if has_later_records { Disposal::SetAside(TruncationCause::Replacement) } else { Disposal::Delete })
+            // The other replicas are lost, so those before it may have no other copy on a disk.
+            let is_last_copy = *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
+            let is_kept = has_later_records || is_last_copy;
+            Ok(if is_kept { Disposal::SetAside(TruncationCause::Replacement) } else { Disposal::Delete })
         }
         Removal::Resync(ref copy) => {
             still(is_follower)?;

@@ -14,7 +14,7 @@ use super::{NewNode, Plan, Request, RestoreOptions, Restored, Source, join, repo
 use crate::Terminal;
 
 /// Opens the bucket of the node's settings. `None` if they name none.
-type OpenBucket<'a> = &'a dyn Fn() -> anyhow::Result<Option<Arc<dyn Bucket>>>;
+pub(super) type OpenBucket<'a> = &'a dyn Fn() -> anyhow::Result<Option<Arc<dyn Bucket>>>;
 
 const NO_BUCKET: &str = "the configuration names no bucket: add remote.log.storage.system.enable=true and the \
                          rsm.config settings of the former brokers";
@@ -39,7 +39,7 @@ pub async fn run(
         ensure!(!brokers.is_empty(), "name all brokers of the new cluster, for example with --brokers 1,2,3");
         node.check_empty()?;
     }
-    let source = find(options, open_bucket).await?;
+    let source = find(options.from.as_deref(), open_bucket).await?;
     let plan = Plan::read(&source, options.verify, out).await?;
     writeln!(out, "Cluster {} is in the folder {} of {}.", plan.cluster_id, plan.folder, source.bucket)?;
     report::show(&plan, config, brokers.len(), node.environment.clock.now_ms(), out)?;
@@ -53,7 +53,7 @@ pub async fn run(
     if options.take_over {
         writeln!(out, "After the takeover, cluster {} can never write to the bucket again.", plan.cluster_id)?;
         if !options.yes {
-            confirm(terminal)?;
+            confirm(terminal, "take over")?;
         }
     }
     let restored = restore(node, &source, &request, terminal.out).await?;
@@ -64,8 +64,8 @@ pub async fn run(
     show_next_steps(options, config, &request, &restored, terminal.out)
 }
 
-fn confirm(Terminal { input, out }: &mut Terminal<'_>) -> anyhow::Result<()> {
-    write!(out, "Type yes to take over: ")?;
+pub(super) fn confirm(Terminal { input, out }: &mut Terminal<'_>, action: &str) -> anyhow::Result<()> {
+    write!(out, "Type yes to {action}: ")?;
     out.flush()?;
     let mut answer = String::new();
     input.read_line(&mut answer).context("cannot read the answer")?;
@@ -75,8 +75,8 @@ fn confirm(Terminal { input, out }: &mut Terminal<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn find(options: &RestoreOptions, open_bucket: OpenBucket<'_>) -> anyhow::Result<Source> {
-    Source::find(open_bucket()?.context(NO_BUCKET)?, options.from.as_deref()).await
+pub(super) async fn find(from: Option<&str>, open_bucket: OpenBucket<'_>) -> anyhow::Result<Source> {
+    Source::find(open_bucket()?.context(NO_BUCKET)?, from).await
 }
 
 /// Empty if the cluster has other nodes, and the options do not name its brokers.
@@ -108,13 +108,13 @@ async fn run_join(
     );
     node.check_empty()?;
     if config.roles.broker {
-        let metadata = find(options, open_bucket).await?.metadata().await;
+        let metadata = find(options.from.as_deref(), open_bucket).await?.metadata().await;
         let (.., image) = metadata.context("this broker needs the same rsm.config settings as the first node")?;
         report::unenforced_acls(&image, config).map_or(Ok(()), |warning| writeln!(out, "{warning}"))?;
     }
     if let Some((_, directory)) = options.offsets_on.filter(|(broker, _)| *broker == own) {
         ensure!(config.roles.broker, "node {own} was named in --brokers, but is no broker");
-        let plan = Plan::read(&find(options, open_bucket).await?, false, out).await?;
+        let plan = Plan::read(&find(options.from.as_deref(), open_bucket).await?, false, out).await?;
         plan.check_damage(options.accept_damage)?;
         join(node, cluster_id, Some((&plan, directory)))?;
         writeln!(out, "Restored the committed offsets.")?;

@@ -24,6 +24,8 @@ fn is_portable(record: &MetadataRecord) -> bool {
         | MetadataRecord::UnregisterBroker(_)
         | MetadataRecord::RegisterController(_)
         | MetadataRecord::DohleState(_) => false,
+        // A restored cluster has a later generation, and begins its own tokens.
+        MetadataRecord::Bucket(_) => false,
         MetadataRecord::FeatureLevel(feature) => feature.name != KRAFT_VERSION,
         MetadataRecord::Config(setting) => is_portable_setting(setting),
         _ => true,

@@ -52,7 +52,11 @@ impl RemotePartition {
                 return Ok(PartitionSurvey { damage: vec![error], ..PartitionSurvey::default() });
             }
         };
-        let offsets = manifest.offsets.start..manifest.restorable_end();
+        let (end, snapshot_damage) = match finding(self.restorable_state(&manifest).await)? {
+            Ok((state, damage)) => (state.offset, damage),
+            Err(damage) => (manifest.restorable_end(), Some(damage)),
+        };
+        let offsets = manifest.offsets.start..end;
         let mut survey = PartitionSurvey {
             has_manifest: true,
             offsets: offsets.clone(),
@@ -78,7 +82,7 @@ impl RemotePartition {
                 }
             }
         }
-        damage.extend(finding(self.restorable_state(&manifest).await)?.err().map(|error| (offsets.end, error)));
+        damage.extend(snapshot_damage.map(|error| (manifest.restorable_end(), error)));
         // The retention of a running cluster may have deleted segments meanwhile.
         if !damage.is_empty() {
             let start = self.manifest().await?.map_or(offsets.start, |(manifest, _)| manifest.offsets.start);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 
-use super::{Epochs, Manifest, RemoteSegment, SegmentId};
+use super::{Epochs, Manifest, RemoteSegment, SegmentId, UnlistedSegment};
 use crate::encoding::{Decoder, Encoder, seal, unseal};
 
 /// What the previous segment has in common with the next one.
@@ -48,9 +48,17 @@ fn decode_epochs(from: &mut Decoder<'_>) -> Option<Epochs> {
     from.list(|from| Some((LeaderEpoch(from.number()?), Offset(from.number()?))))
 }
 
+fn decode_unlisted(from: &mut Decoder<'_>) -> Option<UnlistedSegment> {
+    let base_offset = Offset(from.number()?);
+    let id = SegmentId { base_offset, leader_epoch: LeaderEpoch(from.number()?), attempt: from.number()? };
+    Some(UnlistedSegment { id, since_ms: from.number()?, stored_bytes: from.number()? })
+}
+
 impl Manifest {
     /// The first bytes of the object.
     pub const KIND: [u8; 4] = *b"DPM0";
+    /// The first bytes of one that has unlisted segments, which 0.2.0 cannot read.
+    pub const KIND_WITH_UNLISTED: [u8; 4] = *b"DPM1";
 
     /// The object.
     #[must_use]
@@ -65,13 +73,27 @@ impl Manifest {
             previous.encode(out, segment);
             encode_epochs(out, epochs);
         });
-        seal(Self::KIND, &out.0)
+        if self.unlisted.is_empty() {
+            return seal(Self::KIND, &out.0);
+        }
+        out.list(&self.unlisted, |out, UnlistedSegment { id, since_ms, stored_bytes }| {
+            out.numbers([
+                id.base_offset.0,
+                id.leader_epoch.0.into(),
+                id.attempt.into(),
+                *since_ms,
+                (*stored_bytes).into(),
+            ]);
+        });
+        seal(Self::KIND_WITH_UNLISTED, &out.0)
     }
 
     /// Reads the object. `None` if it is damaged.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut from, mut previous) = (Decoder(unseal(Self::KIND, bytes)?), Previous::default());
+        let has_unlisted = bytes.starts_with(&Self::KIND_WITH_UNLISTED);
+        let mut from = Decoder(unseal(if has_unlisted { Self::KIND_WITH_UNLISTED } else { Self::KIND }, bytes)?);
+        let mut previous = Previous::default();
         let manifest = Self {
             generation: from.number()?,
             leader_epoch: LeaderEpoch(from.number()?),
@@ -81,6 +103,7 @@ impl Manifest {
             epochs: decode_epochs(&mut from)?,
             segments: from.list(|from| previous.decode(from))?,
             set_aside: from.list(|from| Some((previous.decode(from)?, decode_epochs(from)?)))?,
+            unlisted: if has_unlisted { from.list(decode_unlisted)? } else { Vec::new() },
         };
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)
     }

@@ -3,28 +3,22 @@
 //! A segment is uploaded before it is listed, and unlisted before it is deleted. A write of the manifest that has
 //! failed may still be applied, so nothing is deleted until a later one has succeeded.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dohle_bucket::{BucketError, Version};
 use dohle_model::{LeaderEpoch, Offset};
-use futures_util::future::join_all;
+use dohle_replication::Partition;
 use tokio::time::Instant;
 
+use super::garbage::Garbage;
 use super::{Backlog, ReplicaTask, local_removal, wants_uploads};
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, Retention, SegmentId};
-use crate::removal::{BucketRemoval, ManifestChange, change_manifest};
+use crate::removal::{ManifestChange, change_manifest};
 use crate::status::{RemoteCount, RemoteSummary};
 use crate::store::RemotePartition;
 
-/// By this time after a failure or a change of the leader, the last write that was given up has arrived.
-const SWEEP_DELAY: Duration = Duration::from_mins(2);
-/// The time between searches for unlisted segments otherwise.
-const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
-/// So many segments are deleted between two uploads.
-const DELETIONS_PER_ROUND: usize = 16;
 /// Each attempt with a damaged segment uploads its first part in vain.
 const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
 
@@ -48,32 +42,21 @@ pub(super) struct Leadership {
     claim: Option<Claim>,
     /// Whether tiering is off, and the manifest was found without segments.
     is_emptied: bool,
-    /// Unlisted segments that may still have objects, with their sizes in bytes.
-    garbage: BTreeMap<SegmentId, u32>,
-    sweep_at: Instant,
-    /// Until then, objects may appear that nobody lists.
-    unsettled_until: Instant,
+    pub(super) garbage: Garbage,
     unreadable: Option<UnreadableSegment>,
 }
 
 impl Leadership {
     pub(super) fn new(epoch: LeaderEpoch) -> Self {
-        let soon = Instant::now() + SWEEP_DELAY;
-        let garbage = BTreeMap::new();
-        Self { epoch, claim: None, is_emptied: false, garbage, sweep_at: soon, unsettled_until: soon, unreadable: None }
+        Self { epoch, claim: None, is_emptied: false, garbage: Garbage::new(), unreadable: None }
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    fn summary(&self) -> Result<RemoteSummary, TieringError> {
+    pub(super) fn summary(&self) -> Result<RemoteSummary, TieringError> {
         Ok(self.claim.as_ref().ok_or(TieringError::Outdated)?.summary.clone())
-    }
-
-    fn expect_unlisted_objects(&mut self) {
-        self.unsettled_until = Instant::now() + SWEEP_DELAY;
-        self.sweep_at = self.sweep_at.min(self.unsettled_until);
     }
 }
 
@@ -123,15 +106,13 @@ impl ReplicaTask {
             self.delete_uploaded(leadership, expired_end).await?;
         }
         let deleted = self.delete_garbage(leadership).await;
-        let sizes = leadership.garbage.values().map(|size_bytes| u64::from(*size_bytes));
-        self.replica.progress.lock().delete_lag = (sizes.len(), sizes.sum());
 
         if uploaded? == Backlog::More {
             return Ok(Backlog::More);
         }
-        deleted?;
+        let backlog = deleted?;
         expired_end?;
-        Ok(if leadership.garbage.is_empty() { Backlog::None } else { Backlog::More })
+        Ok(backlog)
     }
 
     /// Removes the local segments that the manifest lists, if they are before `expired_end` or have lost records.
@@ -183,7 +164,9 @@ impl ReplicaTask {
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
+        leadership.garbage.inherit(&manifest);
         let former_end = manifest.offsets.end;
+        let newest_ms = manifest.newest_before(&log);
         self.write(leadership, manifest, version, ManifestChange::Claim(leadership.epoch), &log).await?;
         let end = leadership.summary()?.offsets.end;
         if end < former_end {
@@ -194,11 +177,15 @@ impl ReplicaTask {
                 "set aside remote records that this leader does not have; they stay in the bucket until they expire"
             );
         }
+        if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote()) {
+            let note = move |it: &Partition| it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms));
+            self.on_disk(note).await?;
+        }
         Ok(())
     }
 
     /// The manifest that this leader has written last. The caller holds a permit for it.
-    async fn claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
+    pub(super) async fn claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
         let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.version.clone();
         let cached = self.replica.services.downloads.manifests.lock().get(self.replica.key);
         if let Some(cached) = cached.and_then(Result::ok).filter(|cached| cached.version == own) {
@@ -211,7 +198,7 @@ impl ReplicaTask {
         })
     }
 
-    async fn change(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
+    pub(super) async fn change(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = self.claimed(leadership).await?;
         let log = self.local_log(leadership)?;
@@ -227,11 +214,13 @@ impl ReplicaTask {
         log: &LocalLog,
     ) -> Result<(), TieringError> {
         let unlisted = change_manifest(&mut manifest, change, log)?;
+        let garbage = leadership.garbage.after(&manifest, &unlisted.segments, self.timestamp_ms());
+        manifest.unlisted = if self.replica.services.guards_bucket() { garbage.clone() } else { Vec::new() };
         leadership.claim = None;
         let written = self.replica.remote()?.write_manifest(&mut manifest, former.as_ref()).await;
-        let version = written.inspect_err(|_| leadership.expect_unlisted_objects())?;
+        let version = written.inspect_err(|_| leadership.garbage.expect_unlisted_objects())?;
         unlisted.log(self.partition.topic_partition());
-        leadership.garbage.extend(unlisted.segments.iter().map(|segment| (segment.id, segment.stored_bytes)));
+        leadership.garbage.set(garbage);
         let summary = manifest.summary();
         leadership.claim = Some(Claim { version: version.clone(), summary: summary.clone() });
         self.replica.publish(manifest, version);
@@ -305,13 +294,19 @@ impl ReplicaTask {
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
             return Ok(Backlog::None);
         }
+        // A sole replica then has all remote records after a power cut, and need not ask the bucket.
+        if !sealed.is_durable() {
+            self.on_disk(|partition| Ok(partition.flush_log()))
+                .await?
+                .map_err(|it| TieringError::Local(it.to_string()))?;
+        }
         let listed = match self.upload(&sealed, leadership.epoch, newest_ms).await {
             Ok(segment) => self.change(leadership, ManifestChange::Upload(segment)).await,
             Err(error) => Err(error),
         };
         self.replica.count_attempt(RemoteCount::CopyRequests, RemoteCount::CopyErrors, &listed);
         if let Err(error) = &listed {
-            leadership.expect_unlisted_objects();
+            leadership.garbage.expect_unlisted_objects();
             let unreadable = UnreadableSegment { offset: next, at: Instant::now(), error: error.clone() };
             leadership.unreadable = matches!(error, TieringError::Local(_)).then_some(unreadable);
         }
@@ -332,56 +327,6 @@ impl ReplicaTask {
             self.note_log_end();
             self.on_disk(move |partition| partition.change_log(|log| log.roll(now_ms))).await?;
         }
-        Ok(())
-    }
-
-    async fn delete_garbage(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
-        // The objects for a gap may still be there, if only the manifest is old.
-        if leadership.summary()?.gap.is_none() && Instant::now() >= leadership.sweep_at {
-            self.sweep(leadership).await?;
-        }
-        if leadership.garbage.is_empty() {
-            return Ok(());
-        }
-        let remote = &self.replica.remote()?;
-        let permit = self.replica.services.manifests.acquire().await;
-        let (manifest, _) = self.claimed(leadership).await?;
-        // An operator may have put back a manifest that lists them.
-        for segment in manifest.listed() {
-            leadership.garbage.remove(&segment.id);
-        }
-        let due = leadership.garbage.keys().copied().take(DELETIONS_PER_ROUND);
-        let permitted = due.map(|segment| Ok((segment, BucketRemoval::unlisted_segment(remote, &manifest, segment)?)));
-        let permitted: Vec<_> = permitted.collect::<Result<_, TieringError>>()?;
-        drop((manifest, permit));
-        let delete = |(segment, removal): (SegmentId, BucketRemoval)| async move {
-            let _permit = self.replica.services.deletions.acquire().await;
-            remote.store.remove(removal).await.map(|()| segment)
-        };
-        let mut result = Ok(());
-        for deleted in join_all(permitted.into_iter().map(delete)).await {
-            self.replica.count_attempt(RemoteCount::DeleteRequests, RemoteCount::DeleteErrors, &deleted);
-            match deleted {
-                Ok(segment) => drop(leadership.garbage.remove(&segment)),
-                Err(error) => result = Err(error),
-            }
-        }
-        result
-    }
-
-    /// Finds the segments that this leader or an earlier one has left unlisted. Nobody can list them any more.
-    async fn sweep(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
-        let _permit = self.replica.services.deletions.acquire().await;
-        let began = Instant::now();
-        let mut stored: BTreeSet<SegmentId> = self.replica.remote()?.stored_segments().await?.into_iter().collect();
-        let _permit = self.replica.services.manifests.acquire().await;
-        for segment in self.claimed(leadership).await?.0.listed() {
-            stored.remove(&segment.id);
-        }
-        for segment in stored.into_iter().filter(|segment| segment.leader_epoch <= leadership.epoch) {
-            leadership.garbage.entry(segment).or_default();
-        }
-        leadership.sweep_at = began + if began < leadership.unsettled_until { SWEEP_DELAY } else { SWEEP_INTERVAL };
         Ok(())
     }
 }

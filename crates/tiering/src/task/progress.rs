@@ -6,6 +6,7 @@ use std::time::Duration;
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::error::TieringError;
+use crate::reader::KnownData;
 use crate::status::RemoteSummary;
 
 /// Beyond this, every other sample goes, and ages come out higher.
@@ -20,6 +21,10 @@ pub(crate) struct Progress {
     /// The number and the size of the segments that wait for their deletion.
     pub(crate) delete_lag: (usize, u64),
     pub(crate) problem: Option<TieringError>,
+    /// What the last listing has missed, or why an object could not be deleted. Both outlast a round.
+    pub(crate) missing: Option<TieringError>,
+    pub(crate) deletion_problem: Option<TieringError>,
+    pub(crate) next_data: KnownData,
     /// Offsets, each with a time before which it was not appended. Producers' timestamps may be anything.
     samples: VecDeque<(Offset, i64)>,
 }
@@ -27,6 +32,11 @@ pub(crate) struct Progress {
 impl Progress {
     pub(super) fn of(epoch: Option<LeaderEpoch>) -> Self {
         Self { epoch, ..Self::default() }
+    }
+
+    /// The gravest of the problems.
+    pub(crate) fn first_problem(&self) -> Option<TieringError> {
+        [&self.missing, &self.problem, &self.deletion_problem].into_iter().flatten().next().cloned()
     }
 
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {

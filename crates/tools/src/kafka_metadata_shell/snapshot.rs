@@ -31,7 +31,7 @@ pub(super) fn read(path: &str) -> Result<Snapshot, Failure> {
             MetadataRecord::AccessControlEntry(it) => drop(acls.insert(it.id, it)),
             MetadataRecord::RemoveAccessControlEntry(it) => drop(acls.remove(&it.id)),
             // Kafka's shell has no folder for these. A snapshot's partitions have their raised epochs already.
-            MetadataRecord::DohleState(_) | MetadataRecord::Mirror(_) => {}
+            MetadataRecord::DohleState(_) | MetadataRecord::Mirror(_) | MetadataRecord::Bucket(_) => {}
             other => replay.apply(&other).map_err(|error| unfit(path, &error))?,
         }
     }

@@ -6,8 +6,9 @@ use dohle_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
     ConsensusRequest, ConsensusResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
-    FollowMetadataRequest, FollowMetadataResponse, ReportLoadRequest, ReportLoadResponse, ReportLogsRequest,
-    ReportLogsResponse, UpdateMirrorRequest, UpdateMirrorResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
+    FollowMetadataRequest, FollowMetadataResponse, RenewBucketTokenRequest, RenewBucketTokenResponse,
+    ReportLoadRequest, ReportLoadResponse, ReportLogsRequest, ReportLogsResponse, UpdateMirrorRequest,
+    UpdateMirrorResponse, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use dohle_security::Operation;
 
@@ -39,6 +40,7 @@ between_nodes! {
     ConsensusRequest -> ConsensusResponse;
     ControllerRegistrationRequest -> ControllerRegistrationResponse;
     FollowMetadataRequest -> FollowMetadataResponse;
+    RenewBucketTokenRequest -> RenewBucketTokenResponse;
     ReportLoadRequest -> ReportLoadResponse;
     ReportLogsRequest -> ReportLogsResponse;
     UpdateMirrorRequest -> UpdateMirrorResponse;
@@ -63,6 +65,12 @@ impl Forwarded for ControllerRegistrationRequest {
 impl Forwarded for AdmitStopRequest {
     fn error_response(&self) -> ErrorResponse<AdmitStopResponse> {
         Box::new(|error| AdmitStopResponse { error_code: error_fields(error).0, ..Default::default() })
+    }
+}
+
+impl Forwarded for RenewBucketTokenRequest {
+    fn error_response(&self) -> ErrorResponse<RenewBucketTokenResponse> {
+        Box::new(|error| RenewBucketTokenResponse { error_code: error_fields(error).0 })
     }
 }
 

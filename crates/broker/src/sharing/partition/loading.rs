@@ -167,7 +167,7 @@ impl SharePartition {
         };
         let timestamp = self.services.environment.clock.now_ms().saturating_sub(age).max(0);
         let deadline = Instant::now() + SEARCH_TIME_MAX;
-        let found = match offset_for_timestamp(&self.log, timestamp, self.log.high_watermark(), deadline).await {
+        let found = match offset_for_timestamp(&self.log, Some(timestamp), self.log.high_watermark(), deadline).await {
             // Share consumers expect neither of these.
             Err(ErrorCode::RequestTimedOut) => None,
             Err(ErrorCode::UnknownTopicOrPartition) => return Err(ErrorCode::UnknownTopicId),

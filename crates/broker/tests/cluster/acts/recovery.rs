@@ -31,6 +31,10 @@ pub(super) async fn recover(stage: &Stage<'_>, survivor: u8) {
         site.pause(site.pick(&[1, 3000])).await;
     }
     site.wait_until_running().await;
+    if stage.guards_bucket() {
+        // The surviving metadata may lack the last token.
+        site.count("claims of the bucket", usize::from(site.claim_bucket().await));
+    }
     stage.has_stale_limits.set(true);
     site.count("rebuilt quorums", 1);
     stage.work_during(site, sleep(WORK)).await;

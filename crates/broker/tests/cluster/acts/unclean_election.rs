@@ -71,17 +71,26 @@ impl UncleanElection {
 
     async fn elect_former(self, stage: &Stage<'_>, former_models: [Model; 2]) {
         let site = stage.home();
-        work_and_die(stage, self.stale).await;
+        let epochs = work_and_die(stage, self.stale).await;
         site.count("unclean elections back to a former leader", 1);
-        for (partition, mut former) in PARTITIONS.into_iter().zip(former_models) {
-            site.model(partition, |model| {
-                // The bucket keeps the log start offset of the replica in between.
-                former.release_like(model);
-                *model = former;
-            });
+        for partition in PARTITIONS {
             site.count("segments set aside before such a return", site.manifest(partition).await.set_aside.len());
         }
         elect(site, self.former).await;
+        for ((partition, mut former), epoch) in PARTITIONS.into_iter().zip(former_models).zip(epochs) {
+            let end = site.end_of_epoch(partition, epoch).await;
+            let continues_after_bucket = end > former.known_end();
+            site.count("former leaders that continue after the bucket", continues_after_bucket);
+            site.model(partition, |model| {
+                if continues_after_bucket {
+                    model.cut_off(end);
+                } else {
+                    // The bucket keeps the log start offset of the replica in between.
+                    former.release_like(model);
+                    *model = former;
+                }
+            });
+        }
     }
 }
 

@@ -8,8 +8,9 @@ use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    AlterMirrorRequest, CheckMirrorRequest, CreatePartitionsRequest, CutOverMirrorRequest, CutOverMirrorResponse,
-    DeleteTopicsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse, ElectLeadersRequest, UpdateFeaturesRequest,
+    AlterMirrorRequest, CheckMirrorRequest, ClaimBucketRequest, CreatePartitionsRequest, CutOverMirrorRequest,
+    CutOverMirrorResponse, DeleteTopicsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse, ElectLeadersRequest,
+    UpdateFeaturesRequest,
 };
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorState};
 
@@ -92,6 +93,12 @@ impl Site<'_> {
         let placement = async || until(async || self.placement(partition).await).await;
         wait_for(placement, |it| it.replica_nodes == replicas && it.isr_nodes.len() == replicas.len()).await;
         self.make_leader(partition, replicas[0], PREFERRED).await;
+    }
+
+    /// Returns whether the cluster did not know the token.
+    pub(crate) async fn claim_bucket(&self) -> bool {
+        let claim = async || self.call_any(0, &ClaimBucketRequest { validate_only: false }).await;
+        wait_for(claim, |response| response.error_code == 0).await.problem.is_some()
     }
 
     /// Upgrades or downgrades a feature.

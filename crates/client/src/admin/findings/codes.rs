@@ -95,6 +95,8 @@ finding_codes! {
     TieringFails = "tiering-fails", Critical, FailsAndWaits;
     UploadsOverdue = "uploads-overdue", Warning, FailsAndWaits;
     BackupsBehind = "backups-behind", Warning, FailsAndWaits;
+    BucketsDiffer = "buckets-differ", Critical, FailsAndWaits;
+    BucketDeletionFails = "bucket-deletion-fails", Warning, Fails;
     MirrorSourceUnusable = "mirror-source-unusable", Warning, Fails;
     MirrorFailed = "mirror-failed", Critical, Fails;
     MirrorStalled = "mirror-stalled", Warning, Fails;

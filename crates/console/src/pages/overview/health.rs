@@ -47,9 +47,13 @@ fn details(request: &Request, finding: &Finding) -> Option<Markup> {
     Some(match (finding.code(), finding.subject()) {
         (FindingCode::RacksBadlyUsed, _) => ui::link(brokers.with("view", "balance"), "Show the plan"),
         (FindingCode::RacksTooFew | FindingCode::InternalTopicUnreplicated, _) => return None,
-        (FindingCode::BucketNotSet | FindingCode::BucketUnusable | FindingCode::BackupsBehind, _) => {
-            ui::link(brokers, "Show the brokers")
-        }
+        (
+            FindingCode::BucketNotSet
+            | FindingCode::BucketUnusable
+            | FindingCode::BackupsBehind
+            | FindingCode::BucketsDiffer,
+            _,
+        ) => ui::link(brokers, "Show the brokers"),
         (_, Subject::LogDirectory { broker, .. }) => ui::link(brokers.join(broker), "Show the broker"),
         (_, Subject::Partitions(_)) => ui::link(brokers.with("view", "replicas"), "Show the replicas"),
         (_, Subject::Topics(_)) => ui::link(request.url(&["topics"]).with("view", "unhealthy"), "Show the topics"),

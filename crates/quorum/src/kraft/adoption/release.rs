@@ -386,6 +386,7 @@ pub(super) fn records(image: &Image, summary: &ReleasedMetadata) -> Vec<Bytes> {
         MetadataRecord::DohleState(_) => false,
         // Only the entries of stopped topics are left.
         MetadataRecord::Mirror(_) => false,
+        MetadataRecord::Bucket(_) => false,
         // Keeps the next broker epoch in a snapshot of this broker. Apache Kafka takes it from the offset.
         MetadataRecord::RegisterBroker(record) => image.broker(BrokerId(record.broker_id)).is_some(),
         MetadataRecord::UnregisterBroker(_) => false,

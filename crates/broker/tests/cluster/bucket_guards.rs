@@ -1,0 +1,300 @@
+//! The bucket keeps its records beside stale leaders and copies of the disks, and what is wrong with it is reported.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_bucket::simulated::SimulatedBucket;
+use dohle_metadata::BucketClaim;
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+use dohle_model::{PartitionIndex, TopicId};
+use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
+use dohle_tiering::{Manifest, RebuiltManifest, Store};
+use tokio::time::sleep;
+
+use crate::archive::ARCHIVE;
+use crate::site::operator::{PREFERRED, UNCLEAN};
+use crate::site::records::LATEST;
+use crate::site::{Layout, ONE, Site, simulate_with_bucket, until, wait_for};
+use crate::tiering::{LAYOUT, PARTITION, ROUNDS, wait_for_local_start};
+
+const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
+const MAX_TIMESTAMP: i64 = -3;
+
+/// Creates a partition with three records in each segment, of which only the active one stays local.
+async fn create(site: &Site<'_>) {
+    let settings = [
+        ("remote.storage.enable", "true"),
+        ("internal.segment.bytes", "220"),
+        ("local.retention.bytes", "1"),
+        ("min.insync.replicas", "1"),
+    ];
+    site.create_topic(ARCHIVE, 1, &settings).await;
+    if site.layout.nodes > 1 {
+        site.place(PARTITION, &[2, 3]).await;
+    }
+}
+
+async fn wait_for_upload(site: &Site<'_>, end: i64) {
+    wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |uploaded| *uploaded == end).await;
+}
+
+async fn status(site: &Site<'_>, node: u8) -> DescribeRemoteStorageResponse {
+    until(async || site.call(node, 0, &DescribeRemoteStorageRequest::default()).await).await
+}
+
+fn chunk_count(site: &Site<'_>) -> usize {
+    site.objects().bucket.keys().iter().filter(|key| key.ends_with(".log")).count()
+}
+
+/// Node 3 has four records, the bucket has nine, and their leader is dead.
+async fn leave_follower_behind(site: &Site<'_>) {
+    create(site).await;
+    site.write(PARTITION, &VALUES[..4]).await;
+    site.stop(3).await;
+    site.write(PARTITION, &VALUES[4..]).await;
+    wait_for_upload(site, 9).await;
+    site.kill(2);
+    site.objects().bucket.set_outage(true);
+}
+
+#[test]
+fn uncleanly_elected_replica_waits_for_the_bucket_and_continues_after_it() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        leave_follower_behind(site).await;
+        site.start(3).await;
+        site.make_leader(PARTITION, 3, UNCLEAN).await;
+        sleep(ROUNDS).await;
+        // The first request goes to the former leader.
+        for _ in 0..2 {
+            assert!(site.list_offset(PARTITION, LATEST).await.is_err());
+        }
+        site.objects().bucket.set_outage(false);
+        site.write(PARTITION, &["k"]).await;
+        site.start(2).await;
+        site.wait_until_in_sync(PARTITION).await;
+        site.make_leader(PARTITION, 2, PREFERRED).await;
+        assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..9], &["k"]].concat());
+    });
+}
+
+#[test]
+fn operator_can_waive_the_wait_for_the_bucket() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        leave_follower_behind(site).await;
+        site.world().reconfigure(3, "\nremote.log.election.wait.ms=0\n");
+        site.start(3).await;
+        site.make_leader(PARTITION, 3, UNCLEAN).await;
+        site.write(PARTITION, &["k"]).await;
+        assert_eq!(site.list_offset(PARTITION, LATEST).await, Ok(5));
+        site.objects().bucket.set_outage(false);
+        wait_for(async || site.manifest(PARTITION).await.set_aside.len(), |count| *count == 2).await;
+    });
+}
+
+#[test]
+fn sole_replica_needs_no_bucket_for_its_local_records_after_a_power_cut() {
+    simulate_with_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_local_start(site, 1, 9).await;
+        site.objects().bucket.set_outage(true);
+        site.kill(1);
+        site.world().disk(1).power_loss();
+        site.start(1).await;
+        sleep(Duration::from_secs(1)).await;
+        let since_ms = site.now_ms();
+        let end = until(async || site.list_offset(PARTITION, LATEST).await).await;
+        site.write(PARTITION, &["k"]).await;
+        assert!(end >= 9);
+        assert_eq!(site.list_offset(PARTITION, since_ms).await, Ok(end));
+        assert_eq!(site.list_offset(PARTITION, MAX_TIMESTAMP).await, Ok(end));
+    });
+}
+
+#[test]
+fn largest_timestamp_may_be_a_remote_one() {
+    simulate_with_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.configure(ARCHIVE, &[("local.retention.ms", "1000")]).await;
+        for value in ["older", "newer"] {
+            site.write(PARTITION, &[value]).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        wait_for_local_start(site, 1, 2).await;
+        assert_eq!(site.list_offset(PARTITION, MAX_TIMESTAMP).await, Ok(1));
+    });
+}
+
+#[test]
+fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_upload(site, 3).await;
+        let copy = site.world().disk(1).snapshot();
+        site.write(PARTITION, &VALUES[4..]).await;
+        sleep(2 * ROUNDS).await;
+        site.kill(1);
+
+        let production = site.world().swap_disk(1, copy);
+        let changes = site.objects().bucket.counts().changes();
+        site.start(1).await;
+        site.delete_topic(ARCHIVE).await;
+        sleep(6 * ROUNDS).await;
+        assert!(status(site, 1).await.problem.unwrap().contains("claim-bucket"));
+        assert_eq!(site.objects().bucket.counts().changes(), changes);
+        site.kill(1);
+
+        let copy = site.world().swap_disk(1, production);
+        site.start(1).await;
+        site.write(PARTITION, &["k"; 3]).await;
+        wait_for_upload(site, 12).await;
+        assert!(!site.claim_bucket().await, "a restart needs no command");
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        site.kill(1);
+
+        site.world().swap_disk(1, copy);
+        site.start(1).await;
+        assert!(site.claim_bucket().await);
+        wait_for(async || status(site, 1).await.problem, Option::is_none).await;
+    });
+}
+
+#[test]
+fn objects_stay_for_their_grace_period_under_all_leaders() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        for node in site.nodes().rev() {
+            site.stop(node).await;
+            site.world().reconfigure(node, "\nremote.log.delete.delay.ms=60000\n");
+        }
+        site.start_all().await;
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        site.delete_records(PARTITION, 6).await.unwrap();
+        for leader in [3, 2, 3, 2] {
+            sleep(ROUNDS).await;
+            site.place(PARTITION, &[leader, 5 - leader]).await;
+        }
+        assert_eq!((site.manifest(PARTITION).await.segments.len(), chunk_count(site)), (1, 3));
+        sleep(3 * ROUNDS).await;
+        assert_eq!(chunk_count(site), 1);
+
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        site.delete_topic(ARCHIVE).await;
+        sleep(5 * ROUNDS).await;
+        assert_eq!(chunk_count(site), 1);
+        wait_for(async || chunk_count(site), |count| *count == 0).await;
+    });
+}
+
+#[test]
+fn manifests_keep_their_released_format_below_the_level_of_the_guards() {
+    simulate_with_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        site.delete_records(PARTITION, 6).await.unwrap();
+        wait_for(async || chunk_count(site), |count| *count == 1).await;
+        let objects = site.objects();
+        let key = objects.manifest_key(site.topic_id(ARCHIVE).await, 0).unwrap();
+        assert!(objects.bucket.content(&key).unwrap().starts_with(&Manifest::KIND));
+        assert!(!objects.bucket.keys().iter().any(|key| key.ends_with("/token")));
+    });
+}
+
+#[test]
+fn vanished_segment_is_reported_without_a_reader() {
+    simulate_with_bucket(1, ONE, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[1].id.to_string());
+        bucket.keys().iter().filter(|key| key.contains(&lost)).for_each(|key| drop(bucket.remove(key)));
+        sleep(Duration::from_secs(125)).await;
+        let problem = status(site, 1).await.entries.remove(0).problem.unwrap();
+        assert!(problem.contains("lacks 1 of the listed segments") && problem.contains(&lost), "{problem}");
+    });
+}
+
+#[test]
+fn brokers_with_different_buckets_notice_that() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        sleep(2 * ROUNDS).await;
+        assert_eq!(status(site, 2).await.mismatch, None);
+        site.kill(3);
+        site.world().set_bucket(3, &SimulatedBucket::new(2));
+        site.start(3).await;
+        let mismatch = wait_for(async || status(site, 2).await.mismatch, Option::is_some).await.unwrap();
+        assert!(mismatch.starts_with("broker 3 has not written"), "{mismatch}");
+    });
+}
+
+#[test]
+fn reader_that_fetches_rarely_gets_remote_records() {
+    simulate_with_bucket(1, Layout { properties: "remote.fetch.max.wait.ms=1\n", ..ONE }, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_local_start(site, 1, 9).await;
+        let mut fetch_count = 0;
+        while until(async || site.fetch(1, -1, PARTITION, 0, false).await).await.records.is_none_or(|it| it.is_empty())
+        {
+            fetch_count += 1;
+            assert!(fetch_count <= 3);
+            sleep(3 * ROUNDS).await;
+        }
+        assert!(fetch_count > 0, "the first fetch has waited for the download");
+    });
+}
+
+#[test]
+fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES[..5]).await;
+        site.place(PARTITION, &[3, 2]).await;
+        site.write(PARTITION, &VALUES[5..]).await;
+        wait_for_local_start(site, 3, 9).await;
+        let (objects, topic_id) = (site.objects(), site.topic_id(ARCHIVE).await);
+        let (key, lost) = (objects.manifest_key(topic_id, 0).unwrap(), objects.manifest(topic_id, 0));
+        objects.bucket.remove(&key);
+        site.write(PARTITION, &["k"; 3]).await;
+        wait_for(async || status(site, 3).await.entries.remove(0).problem, Option::is_some).await;
+
+        let folder = key.split_once("/topics/").unwrap().0.to_owned();
+        let store =
+            Store::new(Arc::clone(&objects.bucket) as _, BucketClaim { folder, generation: 0, is_read_only: false });
+        let remote = store.partition(TopicId(topic_id), PartitionIndex(0));
+        let mut stored = Vec::new();
+        for id in remote.stored_segments().await.unwrap() {
+            stored.extend(remote.stored_segment(id).await.unwrap());
+        }
+        let mut manifest = RebuiltManifest::of(stored).unwrap().manifest;
+        assert_eq!((&manifest.segments[..3], &manifest.epochs), (&lost.segments[..], &lost.epochs));
+        remote.write_manifest(&mut manifest, None).await.unwrap();
+        wait_for_local_start(site, 3, 12).await;
+        assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..], &["k"; 3]].concat());
+    });
+}
+
+#[test]
+fn empty_leader_passes_over_a_last_segment_that_is_missing() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[2].id.to_string());
+        bucket.keys().iter().filter(|key| key.contains(&lost)).for_each(|key| drop(bucket.remove(key)));
+        for node in [2, 3] {
+            site.kill(node);
+            site.world().wipe_disk(node);
+        }
+        site.start(3).await;
+        site.make_leader(PARTITION, 3, UNCLEAN).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..6]);
+    });
+}

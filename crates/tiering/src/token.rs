@@ -1,0 +1,182 @@
+//! Lets only one of two clusters with a common past write to the bucket.
+//!
+//! The brokers keep renewing a random token, first in the metadata and then in the bucket. A copy of the cluster's disks
+//! soon finds a token that it does not know. After a start, a broker writes nothing until its cluster has renewed the
+//! token, and waits before it does that itself, so that a cluster which has kept running comes first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_bucket::Version;
+use dohle_metadata::bucket_tokens::BucketTokens;
+use dohle_model::Uuid;
+use dohle_protocol::messages::RenewBucketTokenRequest;
+use dohle_seams::{RandomnessExt, jitter};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::error::TieringError;
+use crate::services::Services;
+use crate::store::Store;
+
+/// Has the generation of its writer and the token, as text.
+const TOKEN: &str = "token";
+/// The longest time between two renewals.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
+/// How long a token that another broker has written may take to reach this one's metadata.
+const METADATA_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// The controller, as far as tiered storage needs it.
+pub trait TokenController: Send + Sync + std::fmt::Debug {
+    /// Resolves once the controller has committed the new token.
+    ///
+    /// # Errors
+    /// Why it has not, or may not have, in words for an operator.
+    fn renew(&self, request: RenewBucketTokenRequest) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// What a broker knows of its cluster's tokens.
+#[derive(Debug)]
+pub(crate) struct KnownTokens {
+    at_start: BucketTokens,
+    newest: watch::Sender<BucketTokens>,
+}
+
+impl KnownTokens {
+    pub(crate) fn new(at_start: BucketTokens) -> Self {
+        Self { at_start, newest: watch::Sender::new(at_start) }
+    }
+
+    pub(crate) fn set(&self, tokens: BucketTokens) {
+        self.newest.send_if_modified(|known| std::mem::replace(known, tokens) != tokens);
+    }
+
+    /// Whether the cluster had a token before this broker's start, so that the broker may be part of a copy.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.at_start.current.is_some()
+    }
+
+    fn get(&self) -> BucketTokens {
+        *self.newest.borrow()
+    }
+}
+
+/// What the object says.
+struct StoredToken {
+    /// `None` if it is missing, or of an earlier generation, whose tokens a restored cluster does not have.
+    token: Option<Uuid>,
+    version: Option<Version>,
+    /// Why this cluster must not write, if the metadata does not explain it.
+    objection: Option<TieringError>,
+}
+
+/// The time between two renewals.
+pub(crate) fn renewal_interval(services: &Services) -> Duration {
+    services.config().backup_interval.min(RENEWAL_INTERVAL_MAX)
+}
+
+impl Store {
+    async fn read_token(&self, known: &KnownTokens) -> Result<StoredToken, TieringError> {
+        let key = self.key(TOKEN);
+        let before = known.get();
+        let object = self.bucket().get(&key).await?;
+        let parse = |bytes: &[u8]| {
+            let (generation, token) = str::from_utf8(bytes).ok()?.trim().split_once(' ')?;
+            Some((generation.parse::<u32>().ok()?, token.parse::<Uuid>().ok()?))
+        };
+        let parsed = object.as_ref().map(|object| parse(&object.bytes));
+        let token = parsed.flatten().filter(|(generation, _)| *generation >= self.claim().generation).map(|it| it.1);
+        let mut newest = known.newest.subscribe();
+        let is_explained = before.explain(token)
+            || timeout(METADATA_DELAY_MAX, newest.wait_for(|tokens| tokens.explain(token))).await.is_ok();
+        let objection = match token {
+            _ if parsed == Some(None) => Some(TieringError::ForeignToken(key)),
+            _ if is_explained => None,
+            Some(_) => Some(TieringError::ForeignToken(key)),
+            None => Some(TieringError::MissingToken(key)),
+        };
+        Ok(StoredToken { token, version: object.map(|object| object.version), objection })
+    }
+
+    /// Reads the token, and returns why it forbids writes, if it does.
+    pub(crate) async fn check_token(&self) -> Result<Option<TieringError>, TieringError> {
+        let Some(known) = &self.tokens else { return Ok(None) };
+        let stored = self.read_token(known).await?;
+        let is_old = known.is_inherited() && known.at_start.explain(stored.token);
+        Ok(stored.objection.or(is_old.then_some(TieringError::NotReady)))
+    }
+}
+
+impl Services {
+    /// Makes a new token, or completes the renewal that another broker has begun. With `is_claim`, it does so whatever
+    /// token the bucket has.
+    async fn renew_token(&self, store: &Store, known: &KnownTokens, is_claim: bool) -> Result<(), TieringError> {
+        store.owner().await?;
+        if store.is_taken_over() {
+            return Err(TieringError::TakenOver);
+        }
+        let stored = store.read_token(known).await?;
+        let tokens = known.get();
+        if let Some(objection) = stored.objection.clone().filter(|_| !is_claim) {
+            return Err(objection);
+        }
+        let token = match tokens.current {
+            // Another token would disown a write of this one that is still under way.
+            Some(current) if stored.objection.is_none() && stored.token != tokens.current => current,
+            _ => {
+                let new_token = self.environment.randomness.uuid();
+                let current_token = tokens.current.unwrap_or(Uuid::ZERO);
+                let stored_token = stored.token.unwrap_or(Uuid::ZERO);
+                let request = RenewBucketTokenRequest { current_token, stored_token, new_token };
+                self.controller.renew(request).await.map_err(TieringError::Local)?;
+                new_token
+            }
+        };
+        let text = format!("{} {token}\n", store.claim().generation);
+        store.bucket().put_if(&store.key(TOKEN), text.into(), stored.version.as_ref()).await?;
+        store.forget_token_check();
+        self.look_again.notify_one();
+        Ok(())
+    }
+
+    /// Returns why the token keeps this cluster from writing, if it does, and ends that unless `only_validates`.
+    pub(crate) async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
+        let store = self.store.get().ok_or(TieringError::NotReady)?;
+        let known = store.tokens.as_ref().ok_or(TieringError::ReadOnly)?;
+        let objection = store.read_token(known).await?.objection;
+        if objection.is_some() && !only_validates {
+            self.renew_token(store, known, true).await?;
+            tracing::warn!("an operator has claimed the bucket for this cluster");
+        }
+        Ok(objection)
+    }
+}
+
+/// Renews the token whenever no other broker has done so for a while. Never returns.
+pub(crate) async fn keep_renewing(services: Arc<Services>) {
+    let mut is_first = true;
+    loop {
+        let interval = renewal_interval(&services);
+        let store = services.store.get().filter(|_| services.guards_bucket());
+        let Some((store, known)) = store.and_then(|store| Some((store, store.tokens.as_ref()?))) else {
+            sleep(interval.min(Duration::from_secs(1))).await;
+            continue;
+        };
+        let pause = match std::mem::take(&mut is_first) {
+            true if known.is_inherited() => 2 * interval,
+            true => Duration::ZERO,
+            false => interval,
+        };
+        let pause = pause + jitter(interval / 4, &*services.environment.randomness);
+        if timeout(pause, known.newest.subscribe().changed()).await.is_ok() {
+            continue;
+        }
+        // The look at the bucket reports what lasts, and two brokers may well try at once.
+        let renewed = services.renew_token(store, known, false).await;
+        if let Err(error) = &renewed {
+            tracing::debug!(%error, "cannot renew the token of the bucket");
+        }
+        *services.renewal_problem.lock() = renewed.err();
+    }
+}
