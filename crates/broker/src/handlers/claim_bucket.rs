@@ -21,16 +21,23 @@ pub(crate) async fn handle(context: &RequestContext<'_>, request: ClaimBucketReq
         let message = format!("Broker {} has no bucket.", context.broker.node_id);
         return Answer::Now(failure(ErrorCode::InvalidRequest, Some(message)));
     };
-    if !request.validate_only && !has_bucket_guards(&context.image) {
-        let message = format!("A claim needs {DOHLE_VERSION} {BUCKET_GUARDS_FROM}. Raise that first.");
-        return Answer::Now(failure(ErrorCode::InvalidRequest, Some(message)));
+    let has_guards = has_bucket_guards(&context.image);
+    if !request.validate_only && !has_guards {
+        return Answer::Now(needs_level());
     }
     Answer::Later(Box::pin(async move {
         match remote_logs.claim_bucket(request.validate_only).await {
+            // No token keeps another cluster out, so all is not well.
+            Ok(None) if !has_guards => needs_level(),
             Ok(problem) => ClaimBucketResponse { problem: problem.map(|it| it.to_string()), ..Default::default() },
             Err(error) => failure(ErrorCode::UnknownServerError, Some(format!("The claim has failed: {error}."))),
         }
     }))
+}
+
+fn needs_level() -> ClaimBucketResponse {
+    let message = format!("A claim needs {DOHLE_VERSION} {BUCKET_GUARDS_FROM}. Raise that first.");
+    failure(ErrorCode::InvalidRequest, Some(message))
 }
 
 fn failure(error: ErrorCode, error_message: Option<String>) -> ClaimBucketResponse {
