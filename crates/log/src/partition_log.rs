@@ -316,6 +316,12 @@ impl PartitionLog {
         std::mem::take(&mut self.rolled)
     }
 
+    /// Whether a sealed segment awaits a flush, as those do that a start has recovered.
+    #[must_use]
+    pub fn has_unsynced_segments(&self) -> bool {
+        self.reader.segments.load().iter().rev().skip(1).any(|segment| !segment.is_durable())
+    }
+
     /// Whether the topic's configuration can require flushes at all.
     #[must_use]
     pub fn may_need_flushes(&self) -> bool {

@@ -196,7 +196,16 @@ impl ReplicaTask {
         if !wants_uploads(&self.partition.config()) || reader.first_base_offset() == reader.log_end_offset() {
             return Ok(None);
         }
-        let find = move |it: &Partition| it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms));
+        let find = move |it: &Partition| {
+            let lost_end = it.lost_segment_ends().pop();
+            it.change_log(|log| {
+                // Only a sealed segment can give way to the bucket's copy.
+                if lost_end == Some(it.reader().log_end_offset()) {
+                    log.roll(now_ms)?;
+                }
+                log.locally_expired_end(it.high_watermark(), now_ms)
+            })
+        };
         Ok(Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset()))
     }
 

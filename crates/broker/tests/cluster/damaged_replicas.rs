@@ -324,6 +324,38 @@ fn records_that_all_replicas_have_lost_are_read_from_the_bucket() {
 }
 
 #[test]
+fn lost_records_in_the_active_segments_of_followers_are_read_from_the_bucket() {
+    simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=1000\n", ..FOUR }, async |site| {
+        fill(site, &[("remote.storage.enable", "true")]).await;
+        wait_for(async || site.manifest(EVENTS).await.offsets.end.0, |end| *end == 10).await;
+        for node in REPLICAS {
+            site.wound_at(node, EVENTS, 9, FLIP);
+        }
+        for node in REPLICAS {
+            site.check_now(node, TOPIC).await;
+        }
+        site.wait_for_repairs().await;
+        assert_eq!(site.read(EVENTS).await.values(), VALUES);
+    });
+}
+
+#[test]
+fn start_after_a_power_cut_restores_the_evidence_of_a_quiet_log() {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[]).await;
+        sleep(Duration::from_secs(1)).await;
+        site.kill(3);
+        site.world().disk(3).power_loss();
+        site.start(3).await;
+        assert_whole(site, &VALUES).await;
+        site.kill(3);
+        site.wound_at(3, EVENTS, 0, Wound::LostSegment);
+        site.start(3).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
 fn tiered_replica_gets_its_oldest_segment_back_before_it_is_uploaded() {
     simulate_with_bucket(1, FOUR, async |site| {
         fill(site, &[("remote.storage.enable", "true"), ("remote.log.copy.disable", "true")]).await;

@@ -309,6 +309,7 @@ impl ReplicaManager {
             }
             StartError::Log { topic_partition: topic_partition.clone(), source }
         })?;
+        let has_unsynced_segments = log.has_unsynced_segments();
         let partition = Partition::new(
             topic_partition.clone(),
             Arc::clone(config),
@@ -319,6 +320,10 @@ impl ReplicaManager {
             Arc::clone(environment),
         );
         partition.check_last_epoch();
+        // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
+        if has_unsynced_segments {
+            partition.flush_in_background();
+        }
         Ok(partition)
     }
 
