@@ -341,6 +341,7 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
         nodes: stage.scenario.nodes,
         moving: Arc::new(AtomicUsize::new(0)),
         faults_are_over: Arc::default(),
+        homes: Arc::default(),
     };
     let mut ongoing: Vec<_> = faults.iter().map(|planned| Ongoing::new(&planned.fault, &operator)).collect();
     let mut changes = Vec::new();

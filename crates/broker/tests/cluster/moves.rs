@@ -1,5 +1,6 @@
 //! Moves a partition to other replicas and back, as an operator does.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,6 +12,7 @@ use dohle_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest, ElectLeadersResponse,
 };
 use dohle_protocol::{ApiKey, ErrorCode};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;
@@ -31,7 +33,11 @@ pub(crate) struct Operator {
     /// How many moves have not ended.
     pub(crate) moving: Arc<AtomicUsize>,
     pub(crate) faults_are_over: Arc<AtomicBool>,
+    pub(crate) homes: Arc<Mutex<Homes>>,
 }
+
+/// The replicas that each partition had before its first move. Moves that returned to different ones would never end.
+type Homes = BTreeMap<(String, i32), Vec<i32>>;
 
 async fn replicas(client: &mut Client, topic: &str, partition: i32) -> io::Result<Option<Vec<i32>>> {
     let metadata = client.metadata().await?;
@@ -101,6 +107,7 @@ impl Operator {
         let former: Option<Vec<i32>> = ask!(self, is_over, client => replicas(client, &topic, partition));
         // With another number, the partition is still returning from an earlier move.
         if let Some(former) = former.filter(|former| former.len() == REPLICAS) {
+            let former = self.homes.lock().entry((topic.clone(), partition)).or_insert(former).clone();
             let asked = Instant::now();
             let _: Option<()> = ask!(self, is_over, client => assign(client, &topic, partition, &to));
             let was_given_up = asked.elapsed() >= REQUEST_TIMEOUT;

@@ -20,6 +20,7 @@ const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 const WRONG_CLOCK: Duration = Duration::from_secs(7);
 /// The bytes of a batch before this position have its offset, its length and its leader epoch.
 const CHECKED_FROM: u64 = 16;
+const EPOCH_BYTES: Range<usize> = 12..16;
 
 /// When the damage happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +113,9 @@ impl Damage {
             }
             let batch = site.pick(&batches);
             let wound = self.choose_wound(site, &batch, is_compacted);
+            if is_plausible_epoch(&batches, &batch, wound) {
+                return;
+            }
             let lost = lost_offsets(&batches, &batch, wound);
             let loses_end = lost.end >= batches[batches.len() - 1].offsets.end;
             let common = lost.start.max(lost_by_all.start)..lost.end.min(lost_by_all.end);
@@ -157,6 +161,16 @@ impl Damage {
             Wound::LostFolder,
         ])
     }
+}
+
+/// Whether a wound may give a batch a leader epoch that is in order with its neighbours'. Nothing tells that from a
+/// wrong `leader-epoch-checkpoint`, so the manual lists it as a limit.
+fn is_plausible_epoch(batches: &[StoredBatch], batch: &StoredBatch, wound: Wound) -> bool {
+    let at = batches.iter().position(|other| other.offsets == batch.offsets).unwrap();
+    let lowest = at.checked_sub(1).map_or(0, |before| batches[before].epoch);
+    let highest = batches.get(at + 1).map_or(i32::MAX, |next| next.epoch);
+    let is_in_epoch = matches!(wound, Wound::Flip(position) if EPOCH_BYTES.contains(&position));
+    is_in_epoch && lowest < highest
 }
 
 /// The offsets that a replica with these batches loses by a wound.

@@ -18,6 +18,7 @@ pub(crate) struct StoredBatch {
     pub(crate) path: PathBuf,
     pub(crate) bytes: Range<usize>,
     pub(crate) offsets: Range<i64>,
+    pub(crate) epoch: i32,
 }
 
 /// What happens to a batch, and with it perhaps to others.
@@ -48,7 +49,8 @@ impl Site<'_> {
             while let Ok(Some(header)) = BatchHeader::decode_complete(&bytes[start..]) {
                 let end = start + header.size_bytes();
                 let offsets = header.base_offset..header.last_offset() + 1;
-                batches.push(StoredBatch { path: path.clone(), bytes: start..end, offsets });
+                let epoch = header.partition_leader_epoch;
+                batches.push(StoredBatch { path: path.clone(), bytes: start..end, offsets, epoch });
                 start = end;
             }
         }
