@@ -82,7 +82,8 @@ impl Store {
             return Err(TieringError::ReadOnly);
         }
         let is_known = || self.owner.lock().is_some_and(|(asked_at, _)| asked_at.elapsed() < OWNER_CHECK_INTERVAL);
-        if !(is_known() && self.recent_token_check().is_some()) && !self.is_taken_over() {
+        let is_recent = is_known() && self.recent_token_check().is_some();
+        if !is_recent && !self.is_taken_over() {
             let asked_at = Instant::now();
             let (_, objection) = try_join(self.owner(), self.check_token()).await?;
             // A broker that waits for a renewal must not miss it.

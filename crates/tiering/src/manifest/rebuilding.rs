@@ -1,6 +1,7 @@
 //! Makes a manifest from the objects of a partition, for `dohle recover manifest`.
 
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -121,10 +122,10 @@ impl RemotePartition {
         let mut spans = Vec::from_iter(chunks.len().checked_sub(1).map(|last| (0, last)));
         while let Some((first, last)) = spans.pop() {
             for at in [first, last] {
-                if !read.contains_key(&at) {
+                if let Entry::Vacant(unread) = read.entry(at) {
                     let epochs = self.epochs_of(id, chunks[at]).await?;
                     is_complete &= epochs.is_some();
-                    read.insert(at, epochs.unwrap_or_default());
+                    unread.insert(epochs.unwrap_or_default());
                 }
             }
             let (before, behind) = (read[&first].last(), read[&last].first());
