@@ -170,7 +170,7 @@ impl<'a> Stage<'a> {
     /// Whether the main cluster has a token and a grace period. A mirror sets a level of its own.
     pub(crate) fn guards_bucket(&self) -> bool {
         let scenario = self.scenario;
-        scenario.has_bucket && scenario.mirror.is_none() && scenario.randomness % 3 > 0
+        scenario.has_bucket && scenario.mirror.is_none() && !scenario.randomness.is_multiple_of(3)
     }
 
     pub(crate) async fn begin_tiering(&self) {
