@@ -47,7 +47,7 @@ pub enum Removal<'a> {
         /// The manifest lists all local records before this offset.
         end: Offset,
     },
-    /// The bucket has records that all replicas have lost, and readers go there only for those before the first segment.
+    /// The bucket has records that all replicas have lost. Readers go there only for those before the first segment.
     LostUpload {
         /// The manifest lists all local records before this offset.
         end: Offset,

@@ -193,7 +193,8 @@ impl Store {
         let mut result = Ok(());
         for partition in self.bucket().list(&folder).await?.folders {
             let partition = &format!("{folder}/{partition}");
-            // The manifest goes first, so that it does not list what is gone. If the store holds it, the records still go.
+            // The manifest goes first, so that it does not list what is gone. If the store refuses to delete it, the
+            // records still go.
             result = result.and(self.delete_objects_in(partition).await);
             let segments = stream::iter(self.bucket().list(partition).await?.folders);
             let delete = |name: String| async move { self.delete_objects_in(&format!("{partition}/{name}")).await };

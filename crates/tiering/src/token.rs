@@ -1,8 +1,8 @@
 //! Lets only one of two clusters with a common past write to the bucket.
 //!
-//! The brokers keep renewing a random token, first in the metadata and then in the bucket. A copy of the cluster's disks
-//! soon finds a token that it does not know. After a start, a broker writes nothing until its cluster has renewed the
-//! token, and waits before it does that itself, so that a cluster which has kept running comes first.
+//! The brokers keep renewing a random token, first in the metadata and then in the bucket. A copy of the cluster's
+//! disks soon finds a token that it does not know. After a start, a broker writes nothing until its cluster has renewed
+//! the token, and waits before it does that itself, so that a cluster which has kept running comes first.
 
 use std::sync::Arc;
 use std::time::Duration;
