@@ -222,7 +222,6 @@ const GATES: [(&str, &[&str]); 2] = [
             ".delete_old_segments(high",
             ".remove_old_segments(",
             ".remove_uploaded_segments(",
-            ".keep_uploaded_segments(",
             ".truncate_to(",
             ".truncate_and_keep(",
             ".keep_segments(",
@@ -238,7 +237,14 @@ const GATES: [(&str, &[&str]); 2] = [
     ),
     (
         "tiering/src/removal",
-        &[".await?.delete(", "bucket().delete(", "bucket.delete(", "manifest.expire(", "manifest.clear("],
+        &[
+            ".await?.delete(",
+            "bucket().delete(",
+            "bucket.delete(",
+            "manifest.expire(",
+            "manifest.clear(",
+            "manifest.replace(",
+        ],
     ),
 ];
 /// The crates that can reach the logs or the bucket of a running broker.

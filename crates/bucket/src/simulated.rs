@@ -88,6 +88,8 @@ struct State {
     has_outage: bool,
     faults: Faults,
     counts: Counts,
+    /// By the folder below that of the cluster.
+    folder_counts: BTreeMap<String, Counts>,
 }
 
 enum Change {
@@ -106,6 +108,12 @@ impl State {
             Change::Delete(keys) => keys.iter().for_each(|key| drop(self.objects.remove(key))),
         }
         Ok(())
+    }
+
+    fn count(&mut self, key: &str, operation: fn(&mut Counts) -> &mut u64) {
+        *operation(&mut self.counts) += 1;
+        let folder = key.split('/').nth(2).unwrap_or_default();
+        *operation(self.folder_counts.entry(folder.to_owned()).or_default()) += 1;
     }
 
     fn catch_up(&mut self) {
@@ -181,6 +189,11 @@ impl SimulatedBucket {
         self.state().counts
     }
 
+    /// The calls so far for one folder of a cluster, such as `topics`.
+    pub fn counts_in(&self, folder: &str) -> Counts {
+        self.state().folder_counts.get(folder).copied().unwrap_or_default()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         state.catch_up();
@@ -237,18 +250,18 @@ fn failed<T>(what: &str) -> Result<T, BucketError> {
 #[async_trait]
 impl Bucket for SimulatedBucket {
     async fn get(&self, key: &str) -> Result<Option<Object>, BucketError> {
-        self.state().counts.reads += 1;
+        self.state().count(key, |counts| &mut counts.reads);
         let key = key::of_object("", key)?;
         self.request(|state| Ok(state.objects.get(&key).cloned())).await
     }
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
-        self.state().counts.writes += 1;
+        self.state().count(key, |counts| &mut counts.writes);
         self.change(Change::Put(key::of_object("", key)?, Object::of(bytes))).await
     }
 
     async fn put_if(&self, key: &str, bytes: Bytes, expected: Option<&Version>) -> Result<Version, BucketError> {
-        self.state().counts.writes += 1;
+        self.state().count(key, |counts| &mut counts.writes);
         let object = Object::of(bytes);
         let version = object.version.clone();
         self.change(Change::PutIf(key::of_object("", key)?, object, expected.cloned())).await?;
@@ -260,7 +273,7 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
-        self.state().counts.lists += 1;
+        self.state().count(folder, |counts| &mut counts.lists);
         let start = if folder.is_empty() { String::new() } else { key::of_object("", folder)? + "/" };
         self.request(|state| {
             let (mut folders, mut objects) = (BTreeSet::new(), Vec::new());
@@ -276,7 +289,7 @@ impl Bucket for SimulatedBucket {
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {
-        self.state().counts.deletes += 1;
+        self.state().count(keys.first().map_or("", String::as_str), |counts| &mut counts.deletes);
         let mut keys = keys.iter().map(|key| key::of_object("", key)).collect::<Result<Vec<_>, _>>()?;
         let is_partial = self.meets(|faults| faults.failures);
         keys.retain(|_| !is_partial || self.randomness.below(2) == 0);

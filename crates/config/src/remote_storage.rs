@@ -6,6 +6,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::mirror_config::NamePatterns;
 use crate::server_config::ServerConfig;
 use crate::setting_error::SettingError;
 use crate::topic_config::TopicConfig;
@@ -13,6 +14,7 @@ use crate::value::Value;
 
 pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(crate) const COPY_MAX_AGE: &str = "remote.log.copy.max.age.ms";
+pub(crate) const BACKUP_TOPICS: &str = "remote.log.backup.topics";
 /// The property with the prefix of the bucket's settings, and its default.
 pub(crate) const BUCKET_PREFIX: (&str, &str) = ("remote.log.storage.manager.impl.prefix", "rsm.config.");
 /// The same for Kafka's metadata manager.
@@ -43,7 +45,7 @@ pub struct RemoteLogConfig {
     pub fetch_quota_window: Duration,
     /// `follower.fetch.last.tiered.offset.enable`
     pub follower_fetches_last_tiered_offset: bool,
-    /// `remote.log.copy.max.age.ms`. `None` if segments are not rolled for their upload.
+    /// `remote.log.copy.max.age.ms`. `None` if only sealed segments are uploaded.
     pub copy_max_age: Option<Duration>,
     /// `remote.log.cache.bytes`
     pub cache_bytes: u64,
@@ -88,6 +90,12 @@ impl ServerConfig {
             delete_delay: Duration::from_millis(own("remote.log.delete.delay.ms").unwrap_or_default()),
             election_wait: own("remote.log.election.wait.ms").map(Duration::from_millis),
         }
+    }
+
+    /// `remote.log.backup.topics`. This compiles the patterns, which a valid configuration passes.
+    #[must_use]
+    pub fn backup_topics(&self) -> Option<NamePatterns> {
+        NamePatterns::parse(&self.own_value(BACKUP_TOPICS).text().unwrap_or_default()).ok()
     }
 
     /// The static settings of the bucket (`rsm.config.*`), without their prefix. The values may be secrets.

@@ -1,8 +1,8 @@
-//! The manifests and indexes of tiered storage. The input gets a right checksum, so that it reaches the decoders.
+//! The manifests, indexes and tails of tiered storage. The input gets a right checksum, so that it reaches the decoders.
 
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_tiering::encoding::{seal, unseal};
-use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex};
+use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex, Tail};
 
 /// Whatever decodes must come back from its encoding, and must be usable.
 pub fn run(data: &[u8]) {
@@ -12,6 +12,9 @@ pub fn run(data: &[u8]) {
     }
     if let Some(index) = SegmentIndex::decode(&seal(SegmentIndex::KIND, data)) {
         assert_eq!(SegmentIndex::decode(&index.encode()), Some(index));
+    }
+    if let Some(tails) = Tail::decode_all(&seal(Tail::KIND, data)) {
+        assert_eq!(Tail::decode_all(&Tail::encode_all(&tails)), Some(tails));
     }
 }
 
@@ -30,8 +33,22 @@ pub fn seeds() -> Vec<Vec<u8>> {
         checksum: 1,
     }];
     let index = SegmentIndex { chunks, aborted: Vec::new(), last_stable_offset: offsets.end };
+    let tail = Tail {
+        partition: (TopicId(Uuid([7; 16])), PartitionIndex(3)),
+        leader_epoch: LeaderEpoch(1),
+        offsets: offsets.clone(),
+        epochs: epochs.clone(),
+        last_stable_offset: offsets.end,
+        newest_ms: 9,
+        size_bytes: 7,
+        batches: "batches".into(),
+    };
     let set_aside = vec![(segment.clone(), epochs.clone())];
     let manifest = Manifest { offsets, epochs, segments: vec![segment], set_aside, ..Manifest::default() };
-    let objects = [(Manifest::KIND, manifest.encode()), (SegmentIndex::KIND, index.encode())];
+    let objects = [
+        (Manifest::KIND, manifest.encode()),
+        (SegmentIndex::KIND, index.encode()),
+        (Tail::KIND, Tail::encode_all(&[tail])),
+    ];
     objects.iter().map(|(kind, bytes)| unseal(*kind, bytes).expect("just sealed").to_vec()).collect()
 }

@@ -77,7 +77,9 @@ pub use partition_log::PartitionLog;
 pub use partition_metadata::{PartitionMetadata, PartitionOrigin};
 pub use producer_budget::{IdleProducers, ProducerBudget};
 pub use producer_state::{ProducerState, ProducerStateError};
-pub use remote::{Chunk, ChunkContent, LocalTail, LogState, RemoteError, RemoteLog, SealedSegment, SegmentEnd};
+pub use remote::{
+    Chunk, ChunkContent, LocalTail, LogCut, LogSnapshot, LogState, RemoteError, RemoteLog, SegmentEnd, SegmentPart,
+};
 pub use replacement::ReplacementFolder;
 pub use retention::{Expiry, RemovedFiles};
 pub use strays::StrayPartition;

@@ -27,7 +27,7 @@ use crate::open_options::OpenOptions;
 use crate::producer_account::ProducerAccount;
 use crate::producer_recovery;
 use crate::producer_state::ProducerStates;
-use crate::remote::{START_FILE, read_start, rebuild_start};
+use crate::remote::{RESTORING_FILE, START_FILE, read_start, rebuild_start};
 use crate::replacement::RESYNC_FOLDER;
 use crate::segment::{RELATIVE_MAX, RecoveryResult, Segment};
 use crate::segment_checkpoint::{self, SyncedSegment};
@@ -50,6 +50,7 @@ pub(crate) struct LoadedLog {
     pub(crate) names_changed: bool,
     /// Whether the log may begin before its first segment.
     pub(crate) has_start_file: bool,
+    pub(crate) is_half_restored: bool,
     pub(crate) damage: KnownDamage,
     /// Whether the damage differs from that in its file.
     pub(crate) has_new_damage: bool,
@@ -73,6 +74,7 @@ pub(crate) fn load(
         recovered_epochs: Vec::new(),
         with_aborted: BTreeSet::new(),
         has_start_file: false,
+        is_half_restored: false,
         synced: if options.has_current_segments { segment_checkpoint::read(folder)? } else { Vec::new() },
         emptied: Vec::new(),
         known_holes_end: stored_damage.holes().map(|hole| hole.offsets.end).max().unwrap_or(Offset(0)),
@@ -144,6 +146,7 @@ pub(crate) fn load(
         // A process that did not close the log may have ended before it synced them.
         names_changed: (created || !options.clean_shutdown) && !loading.removed,
         has_start_file: loading.has_start_file,
+        is_half_restored: loading.is_half_restored,
     })
 }
 
@@ -159,6 +162,7 @@ struct LogLoader<'a> {
     /// The segments with an index of aborted transactions.
     with_aborted: BTreeSet<Offset>,
     has_start_file: bool,
+    is_half_restored: bool,
     /// The content of `segment-checkpoint`, if it counts.
     synced: Vec<SyncedSegment>,
     /// The empty segments that stand for missing ones.
@@ -173,6 +177,7 @@ impl LogLoader<'_> {
     fn tidy(&mut self) -> io::Result<()> {
         let entries = self.folder.disk.list(&self.folder.path)?;
         self.has_start_file = entries.iter().any(|entry| entry.name == START_FILE);
+        self.is_half_restored = entries.iter().any(|entry| entry.name == RESTORING_FILE);
         let mut swaps = Vec::new();
         let mut with_log = Vec::new();
         self.with_aborted = entries.iter().filter_map(|entry| base_offset_of(&entry.name, "txnindex")).collect();

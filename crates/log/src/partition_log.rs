@@ -125,6 +125,7 @@ impl PartitionLog {
         };
         let remote = &log.reader.remote;
         remote.has_start_file.store(loaded.has_start_file, Ordering::Release);
+        remote.is_half_restored.store(loaded.is_half_restored, Ordering::Release);
         remote.is_unconfirmed.store(!loaded.has_start_file && log_start_offset == log_end_offset, Ordering::Release);
         if loaded.has_start_file {
             *remote.newest.lock() = NewestRemote::read(&log.folder).map_err(storage)?.map(Box::new);

@@ -10,7 +10,7 @@ use crate::partition_log::PartitionLog;
 use crate::producer_state::ProducerStates;
 
 /// The batches that abort all open transactions.
-pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
+fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
     let open = producers.entries().filter(|(_, producer)| producer.transaction_start.is_some());
     let markers = open.map(|(id, producer)| {
         let marker = TransactionMarker { is_commit: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
@@ -20,7 +20,7 @@ pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Byte
 }
 
 /// Joins batches of one record each, with offsets from `first` on.
-pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
+fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (offset, batch) in (first.0..).zip(batches) {
         bytes.extend(BatchHeader::decode(batch).expect("built by this broker").patched_prefix(offset, epoch.0));
@@ -34,6 +34,15 @@ impl PartitionLog {
     #[must_use]
     pub fn knows_producer_before(&self, offset: Offset) -> bool {
         self.producers.entries().any(|(_, producer)| producer.last().is_some_and(|batch| batch.last_offset < offset))
+    }
+
+    /// Aborts the open transactions, because the rest of their records and their markers are lost.
+    ///
+    /// # Errors
+    /// The disk's error. Some of the markers may be in the log.
+    pub fn abort_transactions(&mut self, epoch: LeaderEpoch, now_ms: i64) -> Result<(), FollowError> {
+        let markers = placed(&abort_markers(&self.producers, now_ms), self.reader.log_end_offset(), epoch);
+        self.append_as_follower(&markers.into(), epoch, now_ms)
     }
 
     /// Aborts the open transactions, and appends the batch after which no producer is known. Returns the number of

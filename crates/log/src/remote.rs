@@ -1,6 +1,6 @@
 //! The log of a tiered topic (KIP-405). The records from its start up to its first segment are in remote storage.
 //!
-//! This crate knows no bucket. It hands out sealed segments (`upload`), keeps both starts across restarts (`start`),
+//! This crate knows no bucket. It hands out parts of segments (`upload`), keeps both starts across restarts (`start`),
 //! and reads the chunks that a [`RemoteLog`] has downloaded (`chunk`, `reading`).
 
 mod chunk;
@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 pub use self::chunk::Chunk;
 pub(crate) use self::newest::{NEWEST_FILE, NewestRemote};
 pub use self::start::LogState;
-pub(crate) use self::start::{START_FILE, read_start, rebuild_start, write_start};
-pub use self::upload::{ChunkContent, LocalTail, SealedSegment, SegmentEnd};
+pub(crate) use self::start::{RESTORING_FILE, START_FILE, read_start, rebuild_start, write_start};
+pub use self::upload::{ChunkContent, LocalTail, LogCut, LogSnapshot, SegmentEnd, SegmentPart};
 use crate::log_reader::LogReader;
 use crate::transaction_index::AbortedTransaction;
 
@@ -57,6 +57,12 @@ pub trait RemoteLog: Send + Sync + Debug {
     /// The chunk that covers `offset`, and the later offset up to which its records belong to this log.
     fn chunk(&self, offset: Offset, local_base: Offset) -> Result<(Arc<Chunk>, Offset), RemoteError>;
 
+    /// The chunk with the bucket's copy of a local offset. `None` if it has none that can be read.
+    fn uploaded_chunk(&self, offset: Offset) -> Result<Option<Arc<Chunk>>, RemoteError>;
+
+    /// The offset from which on compaction should wait for uploads, if they are under way.
+    fn compactable_end(&self) -> Option<Offset>;
+
     /// Forgets a chunk whose file cannot be read.
     fn discard(&self, chunk: &Arc<Chunk>);
 
@@ -88,6 +94,8 @@ pub(crate) struct RemoteState {
     /// Whether the folder has the [`START_FILE`].
     pub(crate) has_start_file: AtomicBool,
     pub(crate) is_unconfirmed: AtomicBool,
+    /// Whether the folder has the [`RESTORING_FILE`].
+    pub(crate) is_half_restored: AtomicBool,
     /// Boxed because a partition must stay small.
     pub(crate) newest: Mutex<Option<Box<NewestRemote>>>,
 }
@@ -125,6 +133,19 @@ impl LogReader {
     /// Notes that the partition is new, or that this log leads, or agrees with its leader.
     pub fn confirm(&self) {
         self.remote.is_unconfirmed.store(false, Ordering::Release);
+    }
+
+    /// Whether [`PartitionLog::begin_restoring`](crate::PartitionLog::begin_restoring) was called, and the log may
+    /// still lack records that the bucket has.
+    #[must_use]
+    pub fn is_half_restored(&self) -> bool {
+        self.remote.is_half_restored.load(Ordering::Acquire)
+    }
+
+    /// Lowers `end` to the offset from which on compaction should wait for uploads.
+    #[must_use]
+    pub fn compactable_end(&self, end: Offset) -> Offset {
+        self.remote.log.get().and_then(|remote| remote.compactable_end()).map_or(end, |uploaded| uploaded.min(end))
     }
 
     /// The leader epochs and their start offsets, in ascending order.

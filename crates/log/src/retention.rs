@@ -198,16 +198,6 @@ impl PartitionLog {
         self.remove_oldest(count, None)
     }
 
-    /// Like [`Self::remove_uploaded_segments`], but gives them to `keeper`. Blocks.
-    ///
-    /// # Errors
-    /// Returns the disk's error.
-    pub fn keep_uploaded_segments(&mut self, end: Offset, keeper: &mut TruncationKeeper) -> io::Result<RemovedFiles> {
-        let count = self.reader.segments.load()[1..].partition_point(|next| next.base_offset() <= end);
-        self.note_leaving(&self.reader.segments.load_full()[..count])?;
-        self.remove_oldest(count, Some((keeper, self.reader.log_start_offset())))
-    }
-
     /// `keeper` gets the segments with records from the given offset on.
     fn remove_oldest(
         &mut self,

@@ -20,7 +20,7 @@ use dohle_seams::{DiskFile, Fault, OpenMode};
 use parking_lot::RwLock;
 
 pub(crate) use self::recovery::RecoveryResult;
-pub(crate) use self::scan::{CorruptRange, SegmentScan};
+pub(crate) use self::scan::{CorruptRange, ExpectedEpochs, SegmentScan};
 use crate::folder::{COMPACTED_SUFFIXES, FileRole, Folder};
 use crate::segment_index::SegmentIndex;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};

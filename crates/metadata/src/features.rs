@@ -59,7 +59,8 @@ pub const DOHLE_VERSION: &str = "dohle.version";
 /// The level of `dohle.version` from which a cluster can have mirrors and read-only topics.
 pub const MIRRORS_FROM: i16 = 2;
 
-/// The level of `dohle.version` from which a cluster guards its bucket with a token and a grace period.
+/// The level of `dohle.version` from which a cluster guards its bucket with a token and a grace period, uploads the
+/// tails of quiet partitions together, and backs up compacted topics.
 pub const BUCKET_GUARDS_FROM: i16 = 3;
 
 /// The level of `metadata.version` from which log directories can be cordoned.

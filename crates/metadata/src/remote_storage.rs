@@ -8,6 +8,7 @@
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::records::metadata::{ConfigRecord, MetadataRecord};
 
+use crate::features::REMOTE_STORAGE;
 use crate::joining::is_tiered;
 use crate::{ConfigResource, Image, TopicImage};
 
@@ -79,6 +80,13 @@ impl Image {
         }
         let folder = format!("{}/{}", cluster_folder(cluster_id), self.founding()?.origin());
         Some(BucketClaim { folder, generation: 0, is_read_only: false })
+    }
+
+    /// The active broker with a bucket and the lowest id, which does the work that belongs to no partition.
+    #[must_use]
+    pub fn first_broker_with_bucket(&self) -> Option<BrokerId> {
+        let with_bucket = self.brokers().filter(|broker| broker.features.contains_key(REMOTE_STORAGE.0));
+        with_bucket.map(|broker| broker.id).filter(|id| self.is_active(*id)).min()
     }
 
     /// The recently deleted topics that may have objects in the bucket. A topic that exists again is left out.

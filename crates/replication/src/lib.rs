@@ -37,6 +37,7 @@ pub use maintenance::MaintenanceIntervals;
 pub use partition::fetch_waiters::{AwaitedEnd, FetchWaiter};
 pub use partition::mirroring::{MirrorError, MirrorPosition, MirrorProgress};
 pub use partition::next_record::NextRecord;
+pub use partition::restoring::RestoredStart;
 pub use partition::{Partition, PartitionError};
 pub use peers::{PeerError, Peers};
 pub use removal::compaction::{CompactionFigures, CompactionSettings};

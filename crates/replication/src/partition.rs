@@ -15,6 +15,7 @@ pub(crate) mod log_ends;
 pub(crate) mod mirroring;
 pub(crate) mod next_record;
 pub(crate) mod offsets;
+pub(crate) mod restoring;
 pub(crate) mod tiering;
 
 use std::fmt::Display;
@@ -119,7 +120,7 @@ pub(crate) enum Role {
     Leader(LeaderState),
     /// Replicates the log of another broker.
     Follower(FollowerState),
-    /// Is elected with an empty log, and leads once the bucket has told where the partition ends.
+    /// Is elected with a log that may be behind, and leads once the bucket has told where the partition ends.
     Restoring(Box<LeaderState>),
 }
 
@@ -419,7 +420,11 @@ impl Partition {
         }
         let dismissed = {
             // Under the log's lock, so that no append as leader is still running when the role changes.
-            let _log = self.lock_log();
+            let mut log = self.lock_log();
+            // The leader has what is missing.
+            if let Err(error) = log.end_restoring() {
+                self.fail(&error);
+            }
             let mut role = self.role.write();
             if self.is_closed() {
                 return;

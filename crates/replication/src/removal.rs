@@ -19,7 +19,7 @@ pub(crate) mod truncated_records;
 use std::io;
 
 use dohle_log::{CompactedSegment, LogState, PartitionLog, RepairedSegment};
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::Offset;
 use dohle_seams::Fault;
 
 use self::applying::Remover;
@@ -44,11 +44,6 @@ pub enum Removal<'a> {
     Compaction(&'a CompactedSegment),
     /// The bucket has the records, and they are beyond the local retention.
     Upload {
-        /// The manifest lists all local records before this offset.
-        end: Offset,
-    },
-    /// The bucket has records that all replicas have lost. Readers go there only for those before the first segment.
-    LostUpload {
         /// The manifest lists all local records before this offset.
         end: Offset,
     },
@@ -83,8 +78,11 @@ pub enum Removal<'a> {
     BehindBucket {
         /// Where the empty log continues, and what it has to know of the records before.
         state: &'a LogState,
-        /// The epoch of a replica that is about to lead, and aborts the open transactions.
-        aborting_in: Option<LeaderEpoch>,
+    },
+    /// The backup of a compacted log has later records, and may lack the tombstones for those of this one.
+    BehindBackup {
+        /// Where the backup begins.
+        start: Offset,
     },
     /// A follower has copied its leader's log anew. The copy must be closed.
     Resync(Box<PartitionLog>),
@@ -121,14 +119,13 @@ impl Removal<'_> {
             Self::DeleteRecords { .. } => "delete-records",
             Self::Compaction(_) => "compaction",
             Self::Upload { .. } => "upload",
-            Self::LostUpload { .. } => "lost-upload",
             Self::RemoteRetention { .. } => "remote-retention",
             Self::RemoteStorageDisabled => "remote-storage-disabled",
             Self::LeaderStart { .. } => "leader-start",
             Self::NewLeaderStart { .. } => "new-leader-start",
             Self::Divergence { .. } => "divergence",
             Self::BehindLeader { .. } => "behind-leader",
-            Self::BehindBucket { .. } => "behind-bucket",
+            Self::BehindBucket { .. } | Self::BehindBackup { .. } => "behind-bucket",
             Self::Resync(_) => "resync",
             Self::Repair(_) => "repair",
             Self::SourceStart { .. } => "source-start",

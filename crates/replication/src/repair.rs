@@ -142,18 +142,6 @@ impl Partition {
         self.directory().forget_unreadable();
     }
 
-    /// The segments with records that no replica can provide, by their ends and in ascending order.
-    #[must_use]
-    pub fn lost_segment_ends(&self) -> Vec<Offset> {
-        if !self.reader().has_unreadable_records() {
-            return Vec::new();
-        }
-        let lost = self.diagnosis().lost;
-        let is_lost = |hole: &Range<Offset>| lost.iter().any(|lost| lost.start < hole.end && hole.start < lost.end);
-        let damaged = self.reader().damaged_segments().into_iter();
-        damaged.filter(|segment| segment.unreadable.iter().any(is_lost)).map(|segment| segment.offsets.end).collect()
-    }
-
     fn diagnosis(&self) -> Diagnosis {
         let damaged = self.repairs().damaged.lock();
         damaged.get(&self.key()).map(|(_, diagnosis)| diagnosis.clone()).unwrap_or_default()

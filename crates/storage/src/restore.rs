@@ -87,10 +87,10 @@ pub async fn restore(
     let (first_broker, _) = *request.brokers.first().context("the new cluster needs a broker")?;
     let _locks = node.prepare()?;
     let (claim, plan) = if request.takes_over {
-        let taken = takeover::take_over(source, request, out).await;
+        let taken = takeover::take_over(source, &node.config.topic_defaults, request, out).await;
         taken.context("the takeover is unfinished, and the former cluster may be fenced already; repeat the command")?
     } else {
-        let plan = Plan::read(source, false, out).await?;
+        let plan = Plan::read(source, &node.config.topic_defaults, false, out).await?;
         request.check(&plan)?;
         (BucketClaim { folder: plan.folder.clone(), generation: plan.generation, is_read_only: true }, plan)
     };

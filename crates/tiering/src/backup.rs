@@ -15,7 +15,7 @@ use dohle_bucket::Version;
 use tokio::time::Instant;
 
 pub use self::metadata::{decode_metadata, encode_metadata};
-pub use self::survey::PartitionSurvey;
+pub use self::survey::{PartitionSurvey, SurveyOptions};
 use crate::encoding::{Decoder, Encoder, seal, unseal};
 use crate::error::TieringError;
 use crate::removal::BucketRemoval;

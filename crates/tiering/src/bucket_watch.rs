@@ -38,7 +38,6 @@ enum Sighting {
 
 pub(crate) struct BucketWatch {
     services: Arc<Services>,
-    node_id: BrokerId,
     broker_epoch: BrokerEpoch,
     started: Instant,
     /// Whether a check may have left objects.
@@ -61,10 +60,10 @@ fn writes_epoch(broker: &BrokerImage) -> bool {
 }
 
 impl BucketWatch {
-    pub(crate) fn new(services: Arc<Services>, node_id: BrokerId, broker_epoch: BrokerEpoch) -> Self {
+    pub(crate) fn new(services: Arc<Services>, broker_epoch: BrokerEpoch) -> Self {
         let started = Instant::now();
         let others = BTreeMap::new();
-        Self { services, node_id, broker_epoch, started, has_probed: false, has_written_epoch: false, others }
+        Self { services, broker_epoch, started, has_probed: false, has_written_epoch: false, others }
     }
 
     /// Runs until the manager is dropped.
@@ -118,7 +117,7 @@ impl BucketWatch {
             return Ok(());
         }
         let bucket = store.writable().await?;
-        let probes = store.key(&format!("probes/{}", self.node_id));
+        let probes = store.key(&format!("probes/{}", self.services.node_id));
         if !services.is_checked.load(Ordering::Acquire) {
             // A new name each time, because the writes of a failed check may still arrive.
             self.has_probed = true;
@@ -127,15 +126,17 @@ impl BucketWatch {
             services.is_checked.store(true, Ordering::Release);
         } else if self.has_probed {
             store.remove(BucketRemoval::probes(probes)).await?;
-            let folder = epoch_folder(store, self.node_id);
+            let folder = epoch_folder(store, self.services.node_id);
             let names = store.bucket().list(&folder).await?.objects;
             for epoch in names.iter().filter_map(|name| name.parse().ok()).filter(|it| *it < self.broker_epoch.0) {
-                store.remove(BucketRemoval::former_epoch(epoch_key(store, self.node_id, BrokerEpoch(epoch)))).await?;
+                store
+                    .remove(BucketRemoval::former_epoch(epoch_key(store, self.services.node_id, BrokerEpoch(epoch))))
+                    .await?;
             }
             self.has_probed = false;
         }
         if !self.has_written_epoch {
-            let key = epoch_key(store, self.node_id, self.broker_epoch);
+            let key = epoch_key(store, self.services.node_id, self.broker_epoch);
             store.writable().await?.put(&key, "\n".into()).await?;
             self.has_written_epoch = true;
         }
@@ -145,7 +146,7 @@ impl BucketWatch {
     async fn look_for_others(&mut self, store: &Store) -> Result<(), TieringError> {
         let image = self.services.image.load_full();
         let mut sightings = BTreeMap::new();
-        for broker in image.brokers().filter(|broker| broker.id != self.node_id && writes_epoch(broker)) {
+        for broker in image.brokers().filter(|broker| broker.id != self.services.node_id && writes_epoch(broker)) {
             let mut sighting = self.others.get(&(broker.id, broker.epoch)).copied();
             if !matches!(sighting, Some(Sighting::Seen))
                 && store.bucket().get(&epoch_key(store, broker.id, broker.epoch)).await?.is_some()

@@ -197,7 +197,11 @@ impl TieredReplica {
     }
 
     /// An object is only missing if the manifest still lists its segment. Retention may have overtaken the reader.
-    async fn unless_deleted<T>(&self, segment: SegmentId, result: Result<T, TieringError>) -> Result<T, TieringError> {
+    pub(crate) async fn unless_deleted<T>(
+        &self,
+        segment: SegmentId,
+        result: Result<T, TieringError>,
+    ) -> Result<T, TieringError> {
         if let Err(TieringError::Missing(_)) = result {
             let (manifest, version) = self.download_manifest().await?;
             if !self.publish(manifest, version).manifest.segments.iter().any(|listed| listed.id == segment) {

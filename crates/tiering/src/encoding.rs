@@ -2,6 +2,7 @@
 //! of both. Numbers are Kafka's signed varints, because a manifest is uploaded whole for every change.
 
 use bytes::Bytes;
+use dohle_model::{LeaderEpoch, Offset};
 
 /// The CRC-32C.
 pub(crate) fn checksum(bytes: &[u8]) -> u32 {
@@ -43,12 +44,21 @@ impl Encoder {
         self.numbers([items.len() as i64]);
         items.iter().for_each(|item| encode(self, item));
     }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.numbers([bytes.len() as i64]);
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(crate) fn epochs(&mut self, epochs: &[(LeaderEpoch, Offset)]) {
+        self.list(epochs, |out, (epoch, start)| out.numbers([epoch.0.into(), start.0]));
+    }
 }
 
 /// Its methods return `None` for anything that an [`Encoder`] has not written.
 pub(crate) struct Decoder<'a>(pub(crate) &'a [u8]);
 
-impl Decoder<'_> {
+impl<'a> Decoder<'a> {
     pub(crate) fn number<T: TryFrom<i64>>(&mut self) -> Option<T> {
         let size = self.0.iter().take(10).position(|byte| *byte < 0x80)? + 1;
         let bits = self.0.split_off(..size)?.iter().rev().fold(0_u64, |bits, byte| bits << 7 | u64::from(byte & 0x7f));
@@ -64,5 +74,14 @@ impl Decoder<'_> {
         let mut items: Vec<T> = (0..self.number::<usize>()?).map(|_| decode(self)).collect::<Option<_>>()?;
         items.shrink_to_fit();
         Some(items)
+    }
+
+    pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
+        let size_bytes: usize = self.number()?;
+        self.0.split_off(..size_bytes)
+    }
+
+    pub(crate) fn epochs(&mut self) -> Option<Vec<(LeaderEpoch, Offset)>> {
+        self.list(|from| Some((LeaderEpoch(from.number()?), Offset(from.number()?))))
     }
 }

@@ -31,6 +31,9 @@ pub enum TieringError {
     /// The first and the last offset of records that are neither local nor remote.
     #[error("the manifest lacks the offsets from {0} to {1}: put its newest version back, or delete these records")]
     Gap(Offset, Offset),
+    /// The first and the last offset of records that were uploaded in tails.
+    #[error("the folder tails lacks the offsets from {0} to {1}, so the later records there cannot be restored either")]
+    TailsMissing(Offset, Offset),
     /// A leader has yet to fit the manifest to its log.
     #[error("the manifest does not match this replica yet")]
     Outdated,

@@ -2,7 +2,8 @@
 //!
 //! A broker with a bucket has one [`RemoteLogManager`]. It runs a task for each tiered replica, which uploads segments
 //! and applies retention (`task`), and it downloads what readers ask for (`reader`). A [`Manifest`] lists the remote
-//! segments of a partition, and makes the decisions about them.
+//! segments of a partition, and makes the decisions about them. Quiet partitions share objects (`tails`), and compacted
+//! ones use manifests and segments for their backups.
 
 pub mod backup;
 mod bucket_watch;
@@ -19,6 +20,7 @@ mod segment_index;
 mod services;
 mod status;
 mod store;
+mod tails;
 mod task;
 mod token;
 
@@ -30,4 +32,5 @@ pub use removal::BucketRemoval;
 pub use segment_index::{ChunkEntry, SegmentIndex};
 pub use status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts, RemoteSummary};
 pub use store::{OWNER_CHECK_INTERVAL, RemotePartition, Store};
+pub use tails::Tail;
 pub use token::TokenController;

@@ -1,4 +1,4 @@
-//! Gives each tiered replica of a broker its task and its reader.
+//! Gives each tiered or compacted replica of a broker its task and its reader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +19,13 @@ use tokio::time::sleep;
 use crate::bucket_watch::BucketWatch;
 use crate::error::TieringError;
 use crate::reader::RemoteReader;
-use crate::services::{Services, TieredReplica};
+use crate::services::{Duty, Services, TieredReplica, is_or_was_tiered};
 use crate::status::{BucketStatus, PartitionStatus, RemoteCount, RemoteCounts};
 use crate::store::Store;
-use crate::task::{ReplicaTask, wants_uploads};
+use crate::tails::collecting::keep_collecting;
+use crate::tails::gathering::keep_gathering;
+use crate::tails::uploading::keep_uploading;
+use crate::task::{Progress, ReplicaTask, wants_uploads};
 use crate::token::{TokenController, keep_renewing};
 
 /// How often downloaded records make room.
@@ -74,7 +77,7 @@ impl RemoteLogManager {
     #[must_use]
     pub fn start(options: RemoteLogManagerOptions) -> Arc<Self> {
         let services = Arc::new(Services::new(&options));
-        let watch = BucketWatch::new(Arc::clone(&services), options.replicas.node_id(), options.broker_epoch);
+        let watch = BucketWatch::new(Arc::clone(&services), options.broker_epoch);
         let manager = Arc::new(Self {
             bucket: options.bucket,
             cluster_id: options.cluster_id,
@@ -88,6 +91,9 @@ impl RemoteLogManager {
         manager.follow(&image, image.topics().map(|topic| topic.id));
         services.spawn(watch.run(Arc::downgrade(&manager)));
         services.spawn(keep_renewing(Arc::clone(&services)));
+        services.spawn(keep_uploading(Arc::downgrade(&manager), Arc::clone(&services)));
+        services.spawn(keep_collecting(Arc::downgrade(&manager), Arc::clone(&services)));
+        services.spawn(keep_gathering(Arc::clone(&services)));
         manager.services.spawn(async move {
             loop {
                 sleep(TIDY_INTERVAL).await;
@@ -126,11 +132,7 @@ impl RemoteLogManager {
             });
             closed.for_each(drop);
             for partition in replicas.topic_by_id(topic).iter().flat_map(|hosted| hosted.partitions()) {
-                let config = partition.config();
-                if config.remote_storage_enable
-                    || config.remote_log_delete_on_disable
-                    || partition.reader().was_tiered()
-                {
+                if is_or_was_tiered(partition) || partition.may_have_backup() {
                     tiered
                         .entry(partition.key())
                         .or_insert_with(|| self.add(partition, counts.get_or_insert_default()));
@@ -170,13 +172,22 @@ impl RemoteLogManager {
             let problem = self.problem.lock().clone().filter(|_| !self.is_waiting.load(Ordering::Relaxed));
             if is_replaced { Some(TieringError::TakenOver) } else { problem }
         });
+        let tails = self.services.tails.lock();
         BucketStatus {
+            tail_upload_problem: tails.upload_problem.as_ref().map(TieringError::to_string),
+            tail_deletion_problem: tails.deletion_problem.as_ref().map(TieringError::to_string),
             location: self.bucket.to_string(),
             is_read_only: self.services.store.get().is_some_and(|store| store.claim().is_read_only),
             problem: problem.map(|error| error.to_string()),
             mismatch: self.mismatch.lock().as_ref().map(TieringError::to_string),
             cached_bytes: self.services.downloads.chunks.lock().size_bytes(),
         }
+    }
+
+    /// Whether a topic is compacted, and a restore would lack its records.
+    #[must_use]
+    pub fn lacks_backup(&self, image: &Image, topic: &TopicName) -> bool {
+        self.services.has_backup(image, topic) == Some(false)
     }
 
     /// The time by which a topic must have been deleted for its objects to go now, in milliseconds since 1970.
@@ -206,11 +217,11 @@ impl RemoteLogManager {
         }
     }
 
-    fn replicas(&self) -> Vec<Arc<TieredReplica>> {
+    pub(crate) fn replicas(&self) -> Vec<Arc<TieredReplica>> {
         self.tiered.lock().values().cloned().collect()
     }
 
-    /// All replicas that are or were tiered, with those of a topic together.
+    /// All replicas that are or were tiered, or are compacted, with those of a topic together.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionStatus> {
         self.replicas().iter().filter_map(|replica| replica.status()).collect()
@@ -236,11 +247,13 @@ impl RemoteLogManager {
         }
     }
 
-    /// The counts of each hosted topic that is or was tiered, and those of the broker since its start.
+    /// The counts of each hosted topic that is or was tiered or has a backup, and those of the broker since its start.
     #[must_use]
     pub fn counts(&self) -> (BTreeMap<TopicName, Arc<RemoteCounts>>, &RemoteCounts) {
         let of_topic = |it: Arc<TieredReplica>| {
-            Some((it.partition.upgrade()?.topic_partition().topic.clone(), Arc::clone(&it.topic_counts)))
+            let partition = it.partition.upgrade()?;
+            let uses_bucket = matches!(it.duty(&partition), Duty::Tiering | Duty::Backup);
+            uses_bucket.then(|| (partition.topic_partition().topic.clone(), Arc::clone(&it.topic_counts)))
         };
         (self.replicas().into_iter().filter_map(of_topic).collect(), &self.services.totals)
     }
@@ -274,6 +287,7 @@ impl RemoteLogManager {
 impl TieredReplica {
     fn status(&self) -> Option<PartitionStatus> {
         let partition = self.partition.upgrade().filter(|partition| !partition.is_closed())?;
+        let is_backed_up = self.duty(&partition) == Duty::Backup;
         let (reader, epoch, progress) = (partition.reader(), partition.leader_epoch(), self.progress.lock());
         let progress = Some(&*progress).filter(|progress| progress.epoch == epoch);
         let remote = progress.and_then(|progress| progress.remote.clone());
@@ -289,8 +303,10 @@ impl TieredReplica {
         let now_ms = self.services.environment.clock.now_ms();
         Some(PartitionStatus {
             is_leader: epoch.or_else(|| partition.restoring_epoch()).is_some(),
-            wants_uploads: wants_uploads(&config) && !self.services.only_reads(),
-            pending: remote.as_ref().map(|remote| reader.local_tail(remote.offsets.end)),
+            wants_uploads: (wants_uploads(&config) || is_backed_up) && !self.services.only_reads(),
+            is_backed_up,
+            has_age_limit: is_backed_up || !config.delays_remote_copy(),
+            pending: progress.and_then(Progress::uploaded_end).map(|end| reader.local_tail(end)),
             pending_age: progress.and_then(|progress| progress.pending_age(reader.log_end_offset(), now_ms)),
             problem: problem.or_else(|| progress?.first_problem()).map(|error| error.to_string()),
             remote,

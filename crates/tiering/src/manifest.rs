@@ -16,6 +16,7 @@ use dohle_log::LogReader;
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::status::RemoteSummary;
+use crate::tails::LogEnd;
 
 /// Leader epochs and their start offsets, in ascending order.
 type Epochs = Vec<(LeaderEpoch, Offset)>;
@@ -125,7 +126,7 @@ impl LocalLog {
 }
 
 /// The entries of `epochs` for a range of offsets.
-fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
+pub(crate) fn epochs_in(epochs: &Epochs, offsets: &Range<Offset>) -> Epochs {
     let first = epochs.partition_point(|(_, start)| *start <= offsets.start).saturating_sub(1);
     let entries = epochs[first..].iter().map(|(epoch, start)| (*epoch, offsets.start.max(*start)));
     entries.take_while(|(_, start)| *start < offsets.end).collect()
@@ -254,6 +255,7 @@ impl Manifest {
             size_bytes: self.segments.iter().map(RemoteSegment::size_bytes).sum(),
             first: self.segments.first().cloned(),
             gap: self.segments_in(self.offsets.clone()).find_map(Result::err),
+            is_restorable: self.restorable_end() == self.offsets.end,
         }
     }
 
@@ -423,7 +425,26 @@ impl Manifest {
         self.epochs = epochs_in(&self.epochs, &self.offsets);
     }
 
-    /// Removes all segments, because tiering was turned off.
+    /// Whether it is the backup of a compacted log's beginning, so that the later records of that log can follow.
+    pub(crate) fn is_backup_of(&self, log: &LocalLog) -> bool {
+        let own_end = LogEnd::of(self.offsets.end, &self.epochs);
+        let is_deleted = self.offsets.end <= log.start;
+        let has_same_end = own_end.epoch.is_none() || own_end == LogEnd::of(self.offsets.end, &log.epochs);
+        self.offsets.start <= log.start && self.offsets.end <= log.end && (is_deleted || has_same_end)
+    }
+
+    /// Makes it a new backup of a compacted log. The former one is set aside if that log lacks some of its records.
+    pub(crate) fn replace(&mut self, offsets: Range<Offset>, segments: Vec<RemoteSegment>, log: &LocalLog) {
+        if !self.is_backup_of(log) || offsets.end < self.offsets.end {
+            self.set_aside_from(self.offsets.start);
+        }
+        self.offsets = offsets;
+        self.segments = segments;
+        self.epochs.clear();
+        self.adopt_epochs(log);
+    }
+
+    /// Removes all segments, because tiering or the backup was turned off.
     pub(crate) fn clear(&mut self, start: Offset) {
         self.raise_start(self.offsets.end);
         self.remove_set_aside(|_| true);

@@ -58,6 +58,21 @@ impl RemoteReader {
         Err(TieringError::Outdated.into())
     }
 
+    /// The chunk with an offset, of whichever history the manifest has.
+    fn listed_chunk(&self, offset: Offset) -> Result<Option<Arc<Chunk>>, RemoteError> {
+        let cached = self.0.manifest()?;
+        let Some(Ok(segment)) = cached.manifest.segments_in(offset..offset.plus(1)).next() else {
+            if cached.arrived.elapsed() < RETRY_PAUSE {
+                return Ok(None);
+            }
+            self.0.services.downloads.manifests.lock().remove(self.0.key);
+            return self.0.manifest().and(Err(RemoteError::Downloading));
+        };
+        let index = self.0.index(segment)?;
+        let entry = index.chunks_in(offset..offset.plus(1)).next().expect("an index covers its segment");
+        Ok(Some(Arc::clone(&self.0.chunk(segment.id, entry)?.chunk)))
+    }
+
     /// The chunk that ends at `offset`.
     fn key_before(&self, manifest: &Manifest, offset: Offset) -> Option<ChunkKey> {
         Some((self.0.key, manifest.segments_in(offset.plus(-1)..offset).next()?.ok()?.id, offset))
@@ -124,6 +139,17 @@ impl RemoteLog for RemoteReader {
         let chunk = Arc::clone(&cached.inspect_err(|_| chunks.lock().note_awaited(key))?.chunk);
         chunks.lock().note_served(key);
         Ok((chunk, end))
+    }
+
+    fn uploaded_chunk(&self, offset: Offset) -> Result<Option<Arc<Chunk>>, RemoteError> {
+        match self.listed_chunk(offset) {
+            Err(RemoteError::Damaged(_)) => Ok(None),
+            found => found,
+        }
+    }
+
+    fn compactable_end(&self) -> Option<Offset> {
+        self.0.progress.lock().compactable_end
     }
 
     fn discard(&self, chunk: &Arc<Chunk>) {

@@ -5,14 +5,17 @@
 //! check. `integration-tests/tests/architecture.rs` checks that.
 
 use std::collections::HashSet;
+use std::ops::Range;
 
+use bytes::Bytes;
 use dohle_metadata::Image;
-use dohle_model::{LeaderEpoch, TopicId, TopicPartition};
+use dohle_model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use futures_util::{StreamExt, stream};
 
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, RemoteSegment, Retention, SegmentId};
 use crate::store::{RemotePartition, Store};
+use crate::tails::Tail;
 
 /// The number of a deleted topic's segments that are deleted at a time.
 const DELETIONS_MAX: usize = 4;
@@ -22,11 +25,15 @@ const DELETIONS_MAX: usize = 4;
 pub(crate) enum ManifestChange {
     /// It begins to lead in this epoch. Segments that its log does not share are set aside, and stay listed.
     Claim(LeaderEpoch),
+    /// It begins to lead a compacted partition in this epoch. The backup stays as it is, until another one is complete.
+    BackupClaim(LeaderEpoch),
+    /// It has uploaded a compacted log anew, with these offsets.
+    NewBackup(Range<Offset>, Vec<RemoteSegment>),
     /// It has uploaded the next segment.
     Upload(RemoteSegment),
     /// Segments are beyond the total retention, or before the log start offset.
     Retention(Retention),
-    /// The topic's settings give up all remote records.
+    /// The settings give up all remote records.
     RemoteStorageDisabled,
     /// A listing has found objects that the manifest lacks, and their grace period begins.
     Sweep,
@@ -36,7 +43,8 @@ impl ManifestChange {
     /// The word for it in the node's log and in the manual.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Claim(_) => "new-leader",
+            Self::Claim(_) | Self::BackupClaim(_) => "new-leader",
+            Self::NewBackup(..) => "new-backup",
             Self::Upload(_) => "upload",
             Self::Retention(_) => "remote-retention",
             Self::RemoteStorageDisabled => "remote-storage-disabled",
@@ -48,7 +56,8 @@ impl ManifestChange {
     fn may_unlist(&self, segment: &RemoteSegment, changed: &Manifest) -> bool {
         let is_before_start = segment.offsets.end <= changed.offsets.start;
         match self {
-            Self::Upload(_) | Self::Sweep => false,
+            Self::Upload(_) | Self::BackupClaim(_) | Self::Sweep => false,
+            Self::NewBackup(..) => segment.offsets.end <= changed.offsets.end,
             Self::Claim(_) => is_before_start,
             // Segments that were set aside lie beside the log, and expire by their age.
             Self::Retention(retention) => is_before_start || retention.is_old(segment),
@@ -94,6 +103,8 @@ pub(crate) fn change_manifest(
     let mut segments: Vec<RemoteSegment> = manifest.listed().cloned().collect();
     match &change {
         ManifestChange::Claim(epoch) => manifest.fit(log, *epoch),
+        ManifestChange::BackupClaim(epoch) => manifest.leader_epoch = *epoch,
+        ManifestChange::NewBackup(offsets, segments) => manifest.replace(offsets.clone(), segments.clone(), log),
         ManifestChange::Upload(segment) if segment.offsets.start != manifest.offsets.end => {
             let end = manifest.offsets.end;
             return Err(TieringError::Forbidden(format!("{} does not continue the manifest at {end}", segment.id)));
@@ -120,6 +131,8 @@ enum Objects {
     /// The key of a segment's folder.
     UnlistedSegment(String),
     DeletedTopic(TopicId),
+    /// The key of the object, and its new content if some tails remain.
+    ObsoleteTails(String, Option<Bytes>),
     /// The key of the object.
     OldBackup(String),
     /// The key of the folder.
@@ -145,6 +158,11 @@ impl BucketRemoval {
     #[must_use]
     pub fn deleted_topic(topic: TopicId, image: &Image) -> Option<Self> {
         image.topic_by_id(topic).is_none().then_some(Self(Objects::DeletedTopic(topic)))
+    }
+
+    /// The tails in an object, apart from the `needed` ones, whose records no manifest lists and which have not expired.
+    pub(crate) fn obsolete_tails(key: String, needed: &[Tail]) -> Self {
+        Self(Objects::ObsoleteTails(key, (!needed.is_empty()).then(|| Tail::encode_all(needed))))
     }
 
     /// The kept copy of a backup, which has long had a successor. It has no records.
@@ -177,6 +195,13 @@ impl Store {
             Objects::DeletedTopic(topic_id) => {
                 self.delete_topic(topic_id).await?;
                 tracing::info!(reason = %"deleted-topic", %topic_id, "removed a deleted topic from the bucket");
+            }
+            Objects::ObsoleteTails(key, remaining) => {
+                match remaining {
+                    Some(object) => self.put(&key, object).await?,
+                    None => self.writable().await?.delete(std::slice::from_ref(&key)).await?,
+                }
+                tracing::debug!(reason = %"obsolete-tails", key, "deleted temporary copies from the bucket");
             }
             Objects::OldBackup(key) => {
                 self.writable().await?.delete(std::slice::from_ref(&key)).await?;

@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use dohle_config::{RemoteLogConfig, ServerConfig};
+use dohle_config::{NamePatterns, RemoteLogConfig, ServerConfig, TopicConfig};
 use dohle_metadata::Image;
 use dohle_metadata::features::has_bucket_guards;
-use dohle_model::Offset;
+use dohle_model::{BrokerId, Offset, TopicName};
 use dohle_replication::{Partition, PartitionKey, RateLimit, ReplicaManager};
 use dohle_seams::Environment;
 use dohle_seams::workers::rescuable;
@@ -23,6 +23,8 @@ use crate::manager::RemoteLogManagerOptions;
 use crate::memory::TransferMemory;
 use crate::status::{RemoteCount, RemoteCounts};
 use crate::store::{RemotePartition, Store};
+use crate::tails::collecting::TailObjects;
+use crate::tails::gathering::TailRequests;
 use crate::task::Progress;
 use crate::token::TokenController;
 
@@ -48,8 +50,16 @@ impl Quota {
     }
 }
 
+/// `remote.log.backup.topics`, with the settings from which it was compiled.
+#[derive(Debug)]
+struct BackupSelection {
+    config: Arc<ServerConfig>,
+    patterns: Option<NamePatterns>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Services {
+    pub(crate) node_id: BrokerId,
     pub(crate) environment: Environment,
     pub(crate) replicas: Weak<ReplicaManager>,
     effective: Arc<ArcSwap<ServerConfig>>,
@@ -71,6 +81,9 @@ pub(crate) struct Services {
     pub(crate) deletions: Semaphore,
     /// Held while a task has a manifest of its own in memory.
     pub(crate) manifests: Semaphore,
+    pub(crate) tails: Mutex<TailObjects>,
+    pub(crate) tail_requests: TailRequests,
+    selection: Mutex<BackupSelection>,
     pub(crate) totals: RemoteCounts,
     warned: Mutex<Option<Instant>>,
     /// `None` once the broker stops.
@@ -84,6 +97,7 @@ impl Services {
         let budget = config.memory_budget();
         let manifests = budget.map_or(usize::MAX, |it| it.remote_indexes_bytes / MANIFEST_BYTES).clamp(2, 32);
         Self {
+            node_id: options.replicas.node_id(),
             downloads: Downloads::new(&config, &environment, manifests),
             environment,
             replicas: Arc::downgrade(&options.replicas),
@@ -99,6 +113,9 @@ impl Services {
             uploads: Semaphore::new(OPERATIONS_MAX),
             deletions: Semaphore::new(OPERATIONS_MAX),
             manifests: Semaphore::new(manifests),
+            tails: Mutex::default(),
+            tail_requests: TailRequests::default(),
+            selection: Mutex::new(BackupSelection { patterns: config.backup_topics(), config: Arc::clone(&config) }),
             totals: RemoteCounts::default(),
             warned: Mutex::new(None),
             tasks: Mutex::new(Some(JoinSet::new())),
@@ -109,9 +126,34 @@ impl Services {
         self.effective.load().remote_log()
     }
 
-    /// Whether all nodes obey the token and the grace period.
+    /// Whether all nodes obey the token and the grace period, and know tails and the backups of compacted topics.
     pub(crate) fn guards_bucket(&self) -> bool {
         has_bucket_guards(&self.image.load())
+    }
+
+    /// Whether a topic is to have a backup if it is compacted.
+    pub(crate) fn backs_up(&self, topic: &TopicName) -> bool {
+        if !self.guards_bucket() {
+            return false;
+        }
+        let config = self.effective.load_full();
+        let mut selection = self.selection.lock();
+        if !Arc::ptr_eq(&selection.config, &config) {
+            *selection = BackupSelection { patterns: config.backup_topics(), config };
+        }
+        selection.patterns.as_ref().is_some_and(|patterns| patterns.matches(topic.as_str()))
+    }
+
+    /// Whether a compacted topic is to have a backup. `None` for all other topics, and for internal ones.
+    pub(crate) fn has_backup(&self, image: &Image, topic: &TopicName) -> Option<bool> {
+        let config = TopicConfig::resolve(&self.effective.load().topic_defaults, &image.topic_overrides(topic));
+        let is_compacted = config.cleanup_policy.compact && !config.remote_storage_enable && !topic.is_internal();
+        is_compacted.then(|| self.backs_up(topic))
+    }
+
+    /// The time for the start of a grace period, which a clock that is behind would shorten.
+    pub(crate) fn timestamp_ms(&self) -> i64 {
+        self.replicas.upgrade().map_or_else(|| self.environment.clock.now_ms(), |replicas| replicas.timestamp_ms())
     }
 
     /// The grace period of objects with records, in milliseconds.
@@ -133,7 +175,25 @@ impl Services {
     }
 }
 
-/// A replica of a topic that is or was tiered.
+/// What the leader of a partition does with the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    /// The topic is or was tiered.
+    Tiering,
+    /// The topic is compacted, and has a backup.
+    Backup,
+    /// It may have had one, which has to go.
+    FormerBackup,
+    None,
+}
+
+/// Whether a partition's topic is tiered, or may have left objects from such a time.
+pub(crate) fn is_or_was_tiered(partition: &Partition) -> bool {
+    let config = partition.config();
+    config.remote_storage_enable || config.remote_log_delete_on_disable || partition.reader().was_tiered()
+}
+
+/// A replica of a topic that is or was tiered, or is compacted.
 #[derive(Debug)]
 pub(crate) struct TieredReplica {
     pub(crate) services: Arc<Services>,
@@ -151,6 +211,20 @@ pub(crate) struct TieredReplica {
 impl TieredReplica {
     pub(crate) fn remote(&self) -> Result<RemotePartition, TieringError> {
         Ok(self.services.store.get().ok_or(TieringError::NotReady)?.partition(self.key.0, self.key.1))
+    }
+
+    pub(crate) fn duty(&self, partition: &Partition) -> Duty {
+        let has_backups = self.services.guards_bucket();
+        if has_backups && partition.may_have_backup() {
+            let is_selected = self.services.backs_up(&partition.topic_partition().topic);
+            if is_selected { Duty::Backup } else { Duty::FormerBackup }
+        } else if is_or_was_tiered(partition) {
+            Duty::Tiering
+        } else if has_backups {
+            Duty::FormerBackup
+        } else {
+            Duty::None
+        }
     }
 
     pub(crate) fn count(&self, count: RemoteCount, amount: usize) {

@@ -22,6 +22,10 @@ pub struct BucketStatus {
     pub problem: Option<String>,
     /// Why another broker seems to use another bucket.
     pub mismatch: Option<String>,
+    /// Why the uploads of tails keep failing.
+    pub tail_upload_problem: Option<String>,
+    /// Why their deletions keep failing.
+    pub tail_deletion_problem: Option<String>,
     /// The size of the downloaded records that the broker keeps.
     pub cached_bytes: u64,
 }
@@ -39,9 +43,11 @@ pub struct RemoteSummary {
     pub first: Option<RemoteSegment>,
     /// The first offsets that no segment has, although they are no longer local.
     pub gap: Option<Range<Offset>>,
+    /// Whether an empty log can continue at the end of the offsets.
+    pub is_restorable: bool,
 }
 
-/// A replica of a topic that is or was tiered. Only a leader knows more than its problem.
+/// A replica of a topic that is or was tiered, or is compacted. Only a leader knows more than its problem.
 #[derive(Clone, Debug)]
 pub struct PartitionStatus {
     /// The replica.
@@ -50,6 +56,10 @@ pub struct PartitionStatus {
     pub is_leader: bool,
     /// Whether the topic's settings and the cluster's rights ask for uploads.
     pub wants_uploads: bool,
+    /// Whether its topic is compacted, and has a backup.
+    pub is_backed_up: bool,
+    /// Whether `remote.log.copy.max.age.ms` applies to it.
+    pub has_age_limit: bool,
     /// What the bucket has. `None` until this leader has read the manifest.
     pub remote: Option<RemoteSummary>,
     /// The records that are not uploaded yet. `None` while that is unknown.

@@ -12,7 +12,7 @@ use dohle_metadata::bucket_tokens::BucketTokens;
 use dohle_model::{Offset, PartitionIndex, TopicId};
 use futures_util::future::try_join;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId};
@@ -25,6 +25,22 @@ pub const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const OWNER: &str = "owner";
 /// An empty log passes over so many of the last segments at most, if their snapshots are missing.
 const SKIPPED_SEGMENTS_MAX: usize = 16;
+/// One failure among hundreds of objects should not waste all of them.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+
+/// Repeats an operation a few times while its error is transient.
+pub(crate) async fn retrying<T, F: Future<Output = Result<T, TieringError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, TieringError> {
+    for pause in RETRY_PAUSES {
+        match attempt().await {
+            Err(TieringError::Bucket(error)) if error.is_transient() => {}
+            result => return result,
+        }
+        sleep(pause).await;
+    }
+    attempt().await
+}
 
 /// A cluster's folder in a bucket. The names that its methods take are relative to that folder.
 #[derive(Debug)]
@@ -103,6 +119,11 @@ impl Store {
                 Err(BucketError::Unavailable(slow).into())
             }
         }
+    }
+
+    /// Writes an object with records, also if the first attempts fail.
+    pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<(), TieringError> {
+        retrying(|| async { Ok(self.writable().await?.put(key, bytes.clone()).await?) }).await
     }
 
     fn recent_token_check(&self) -> Option<Option<TieringError>> {

@@ -1,9 +1,11 @@
-//! The task of a tiered replica. Each round does what its role asks for, one step after the other.
+//! The task of a tiered or compacted replica. Each round does what its role asks for, one step after the other.
 
+mod backing_up;
 mod garbage;
 mod leading;
 mod progress;
 mod restoring;
+mod scheduling;
 mod upload;
 
 use std::sync::Arc;
@@ -21,7 +23,7 @@ pub(crate) use self::progress::Progress;
 use self::restoring::Wait;
 use crate::error::TieringError;
 use crate::manifest::LocalLog;
-use crate::services::TieredReplica;
+use crate::services::{Duty, TieredReplica};
 use crate::status::RemoteCount;
 
 /// The longest pause of a replica that may be waiting for the bucket before it leads.
@@ -87,7 +89,8 @@ impl ReplicaTask {
             _ => Backoff::new(config.retry_backoff, config.retry_backoff_max).pause_after(failures - 1),
         };
         pause = pause.min(config.copy_max_age.map_or(Duration::from_hours(24), |age| age / 8));
-        if self.partition.reader().is_unconfirmed() || self.partition.restoring_epoch().is_some() {
+        let may_restore = self.partition.reader().is_unconfirmed() && self.partition.config().remote_storage_enable;
+        if may_restore || self.partition.restoring_epoch().is_some() {
             pause = pause.min(RESTORING_PAUSE_MAX);
         }
         // Partitions that have started together drift apart.
@@ -102,14 +105,24 @@ impl ReplicaTask {
         let config = self.partition.config();
         let reader = self.partition.reader();
         let epoch = self.partition.leader_epoch();
-        if leadership.as_ref().map(Leadership::epoch) != epoch {
-            *leadership = epoch.map(Leadership::new);
+        let duty = self.replica.duty(&self.partition);
+        if leadership.as_ref().map(|it| (it.epoch(), it.duty)) != epoch.map(|epoch| (epoch, duty)) {
+            *leadership = epoch.map(|epoch| Leadership::new(epoch, duty));
             *self.replica.progress.lock() = Progress::of(epoch);
         }
         if let Some(epoch) = self.partition.restoring_epoch() {
             let restored = self.restore(epoch, restoring).await;
             self.replica.count_attempt(RemoteCount::BuildStateRequests, RemoteCount::BuildStateErrors, &restored);
             return restored.map(|()| Backlog::None);
+        }
+        if duty != Duty::Tiering {
+            return match leadership {
+                Some(leadership) if !self.replica.services.only_reads() => self.use_bucket(leadership).await,
+                _ => {
+                    *self.replica.progress.lock() = Progress::of(epoch);
+                    Ok(Backlog::None)
+                }
+            };
         }
         if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
             self.on_disk(|partition| partition.change_log(|log| log.begin_tiering())).await?;
@@ -120,10 +133,23 @@ impl ReplicaTask {
         }
         match leadership {
             Some(leadership) if self.replica.services.only_reads() => self.follow_owner(leadership.epoch()).await?,
-            Some(leadership) => return self.lead(leadership).await,
+            Some(leadership) => return self.use_bucket(leadership).await,
             None => self.follow().await?,
         }
         Ok(Backlog::None)
+    }
+
+    /// The round of a leader in a cluster that owns the bucket.
+    async fn use_bucket(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
+        self.note_log_end();
+        let is_checked = self.replica.services.is_checked.load(Ordering::Acquire);
+        match leadership.duty {
+            Duty::None => Ok(Backlog::None),
+            _ if !is_checked => Err(TieringError::NotReady),
+            Duty::Tiering => self.lead(leadership).await,
+            Duty::Backup => self.back_up(leadership).await,
+            Duty::FormerBackup => self.end_backup(leadership).await,
+        }
     }
 
     /// Runs blocking work on a thread of the log directory.
@@ -138,11 +164,6 @@ impl ReplicaTask {
 
     fn now_ms(&self) -> i64 {
         self.replica.services.environment.clock.now_ms()
-    }
-
-    /// The time for the start of a grace period, which a clock that is behind would shorten.
-    fn timestamp_ms(&self) -> i64 {
-        self.replica.services.replicas.upgrade().map_or_else(|| self.now_ms(), |replicas| replicas.timestamp_ms())
     }
 
     /// Removes the records that `choose` names while the log is locked.
@@ -196,16 +217,7 @@ impl ReplicaTask {
         if !wants_uploads(&self.partition.config()) || reader.first_base_offset() == reader.log_end_offset() {
             return Ok(None);
         }
-        let find = move |it: &Partition| {
-            let lost_end = it.lost_segment_ends().pop();
-            it.change_log(|log| {
-                // Only a sealed segment can give way to the bucket's copy.
-                if lost_end == Some(it.reader().log_end_offset()) {
-                    log.roll(now_ms)?;
-                }
-                log.locally_expired_end(it.high_watermark(), now_ms)
-            })
-        };
+        let find = move |it: &Partition| it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms));
         Ok(Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset()))
     }
 
@@ -215,10 +227,7 @@ impl ReplicaTask {
         if self.replica.services.only_reads() {
             return Ok(());
         }
-        let expired_end = self.locally_expired_end().await?;
-        if expired_end.is_none() && self.partition.lost_segment_ends().is_empty() {
-            return Ok(());
-        }
+        let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
         let remote = self.replica.remote()?;
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) =
@@ -227,21 +236,8 @@ impl ReplicaTask {
         drop(permit);
         self.remove_records(move |partition| {
             let uploaded_end = cached.manifest.uploaded_end(&LocalLog::of(partition.reader()));
-            local_removal(partition, uploaded_end, expired_end)
+            Some(Removal::Upload { end: uploaded_end.min(expired_end).min(partition.high_watermark()) })
         })
         .await
-    }
-}
-
-/// Chooses the local segments that give way to their copies in the bucket, which has the records before `uploaded_end`.
-/// Local retention has no use for those before `expired_end`.
-fn local_removal(partition: &Partition, uploaded_end: Offset, expired_end: Option<Offset>) -> Option<Removal<'static>> {
-    let uploaded_end = uploaded_end.min(partition.high_watermark());
-    let expired_end = expired_end.map(|end| end.min(uploaded_end));
-    let lost_end = partition.lost_segment_ends().into_iter().rfind(|end| *end <= uploaded_end);
-    if lost_end > expired_end {
-        lost_end.map(|end| Removal::LostUpload { end })
-    } else {
-        expired_end.map(|end| Removal::Upload { end })
     }
 }

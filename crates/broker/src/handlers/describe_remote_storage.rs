@@ -57,6 +57,12 @@ pub(crate) async fn handle(
         let found = find(&replicas, manager.as_deref(), request.topic_name.as_deref()).into_iter();
         let visible = found.filter(|((topic, _), _)| is_visible(topic));
         let mut entries: Vec<_> = visible.map(|(key, replicas)| entry(key, &replicas, copy_max_age)).collect();
+        if let Some(manager) = &manager {
+            let is_wanted = |name: &str| request.topic_name.as_ref().is_none_or(|wanted| wanted == name);
+            let topics = image.topics().map(|topic| &topic.name).filter(|name| is_wanted(name.as_str()));
+            let lacking = topics.filter(|name| manager.lacks_backup(&image, name) && is_visible(name.as_str()));
+            response.topics_without_backup = lacking.take(ENTRIES_MAX).map(ToString::to_string).collect();
+        }
         // Healthy entries are the first to be left out.
         entries.sort_by_key(|entry| entry.problem.is_none() && entry.overdue_partitions == 0);
         response.omitted_entries = i32::try_from(entries.len().saturating_sub(ENTRIES_MAX)).unwrap_or(i32::MAX);
@@ -91,7 +97,7 @@ fn bucket(broker: &BrokerState, copy_max_age: Option<Duration>) -> DescribeRemot
         problem: bucket.problem,
         backup_age_ms: backup_age.map_or(-1, milliseconds_field),
         backup_problem,
-        deletion_problem: broker.backups.lock().deletion_problem.clone(),
+        deletion_problem: broker.backups.lock().deletion_problem.clone().or(bucket.tail_deletion_problem),
         mismatch: bucket.mismatch,
         copy_max_age_ms: copy_max_age.map_or(-1, milliseconds_field),
         ..Default::default()

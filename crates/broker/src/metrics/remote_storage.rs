@@ -54,14 +54,15 @@ impl RemoteSum {
             self.copy_lag_bytes += pending.sealed_bytes;
             self.copy_lag_segments += pending.sealed_segments as u64;
             let is_old = status.pending_age.zip(copy_max_age).is_some_and(|(age, max)| age > max);
-            self.overdue += i32::from(is_old && !status.partition.config().delays_remote_copy());
+            self.overdue += i32::from(is_old && status.has_age_limit);
         }
     }
 }
 
-/// Whether a replica is tiered, or has yet to clear up after that.
+/// Whether a replica is tiered or has a backup, or has yet to clear up after that.
 pub(crate) fn uses_bucket(status: &PartitionStatus) -> bool {
     status.partition.config().remote_storage_enable
+        || status.is_backed_up
         || status.problem.is_some()
         || status.delete_lag_segments > 0
         || status.remote.as_ref().is_some_and(|remote| remote.segment_count > 0)
@@ -72,7 +73,8 @@ pub(crate) fn backups(state: &BrokerState) -> (Option<Duration>, Option<String>)
     let (age, problem) = state.backup_status();
     let age_max = state.effective.load().remote_log().backup_interval.saturating_add(BACKUP_DELAY_MAX);
     let delay = age.filter(|age| *age > age_max).map(|age| format!("none has finished for {} min", age.as_secs() / 60));
-    (age, problem.or(delay))
+    let of_tails = state.remote_logs.as_ref().and_then(|manager| manager.bucket_status().tail_upload_problem);
+    (age, problem.or(delay).or(of_tails))
 }
 
 /// Adds nothing on a broker without a bucket.

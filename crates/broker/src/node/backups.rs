@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_group_coordinator::GroupCoordinator;
+use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
-use dohle_metadata::{Image, features};
 use dohle_model::{BrokerId, TopicId};
 use dohle_seams::{Backoff, Environment, OffloadExt};
 use dohle_tiering::backup::{Backup, BackupWriter, Subject, encode_metadata};
@@ -119,8 +119,7 @@ impl Backups {
     }
 
     fn is_first(&self, image: &Image) -> bool {
-        let with_bucket = image.brokers().filter(|broker| broker.features.contains_key(features::REMOTE_STORAGE.0));
-        with_bucket.map(|broker| broker.id).filter(|id| image.is_active(*id)).min() == Some(self.node_id)
+        image.first_broker_with_bucket() == Some(self.node_id)
     }
 
     async fn back_up(

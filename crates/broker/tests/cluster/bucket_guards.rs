@@ -7,7 +7,6 @@ use dohle_bucket::simulated::SimulatedBucket;
 use dohle_metadata::BucketClaim;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_model::{PartitionIndex, TopicId};
-use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 use dohle_tiering::{Manifest, RebuiltManifest, Store};
 use tokio::time::sleep;
 
@@ -36,10 +35,6 @@ async fn create(site: &Site<'_>) {
 
 async fn wait_for_upload(site: &Site<'_>, end: i64) {
     wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |uploaded| *uploaded == end).await;
-}
-
-async fn status(site: &Site<'_>, node: u8) -> DescribeRemoteStorageResponse {
-    until(async || site.call(node, 0, &DescribeRemoteStorageRequest::default()).await).await
 }
 
 fn chunk_count(site: &Site<'_>) -> usize {
@@ -142,7 +137,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         site.start(1).await;
         site.delete_topic(ARCHIVE).await;
         sleep(6 * ROUNDS).await;
-        assert!(status(site, 1).await.problem.unwrap().contains("claim-bucket"));
+        assert!(site.bucket_status(1, None).await.problem.unwrap().contains("claim-bucket"));
         assert_eq!(site.objects().bucket.counts().changes(), changes);
         site.kill(1);
 
@@ -157,7 +152,7 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
         site.world().swap_disk(1, copy);
         site.start(1).await;
         assert!(site.claim_bucket().await);
-        wait_for(async || status(site, 1).await.problem, Option::is_none).await;
+        wait_for(async || site.bucket_status(1, None).await.problem, Option::is_none).await;
     });
 }
 
@@ -215,7 +210,7 @@ fn vanished_segment_is_reported_without_a_reader() {
         let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[1].id.to_string());
         bucket.keys().iter().filter(|key| key.contains(&lost)).for_each(|key| drop(bucket.remove(key)));
         sleep(Duration::from_secs(125)).await;
-        let problem = status(site, 1).await.entries.remove(0).problem.unwrap();
+        let problem = site.bucket_status(1, None).await.entries.remove(0).problem.unwrap();
         assert!(problem.contains("lacks 1 of the listed segments") && problem.contains(&lost), "{problem}");
     });
 }
@@ -224,11 +219,11 @@ fn vanished_segment_is_reported_without_a_reader() {
 fn brokers_with_different_buckets_notice_that() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         sleep(2 * ROUNDS).await;
-        assert_eq!(status(site, 2).await.mismatch, None);
+        assert_eq!(site.bucket_status(2, None).await.mismatch, None);
         site.kill(3);
         site.world().set_bucket(3, &SimulatedBucket::new(2));
         site.start(3).await;
-        let mismatch = wait_for(async || status(site, 2).await.mismatch, Option::is_some).await.unwrap();
+        let mismatch = wait_for(async || site.bucket_status(2, None).await.mismatch, Option::is_some).await.unwrap();
         assert!(mismatch.starts_with("broker 3 has not written"), "{mismatch}");
     });
 }
@@ -262,7 +257,7 @@ fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
         let (key, lost) = (objects.manifest_key(topic_id, 0).unwrap(), objects.manifest(topic_id, 0));
         objects.bucket.remove(&key);
         site.write(PARTITION, &["k"; 3]).await;
-        wait_for(async || status(site, 3).await.entries.remove(0).problem, Option::is_some).await;
+        wait_for(async || site.bucket_status(3, None).await.entries.remove(0).problem, Option::is_some).await;
 
         let folder = key.split_once("/topics/").unwrap().0.to_owned();
         let store =

@@ -307,7 +307,7 @@ fn readers_pass_an_accepted_loss_at_the_end_of_the_log() {
 }
 
 #[test]
-fn records_that_all_replicas_have_lost_are_read_from_the_bucket() {
+fn records_that_all_replicas_have_lost_are_repaired_from_the_bucket() {
     simulate_with_bucket(1, FOUR, async |site| {
         fill(site, &[("remote.storage.enable", "true")]).await;
         wait_for(async || site.manifest(EVENTS).await.offsets.end.0, |end| *end == 9).await;
@@ -318,13 +318,12 @@ fn records_that_all_replicas_have_lost_are_read_from_the_bucket() {
             site.check_now(node, TOPIC).await;
         }
         site.wait_for_repairs().await;
-        assert_eq!(REPLICAS.map(|node| site.first_segment(node, EVENTS)), [6; 3]);
-        assert_eq!(site.read(EVENTS).await.values(), VALUES);
+        assert_whole(site, &VALUES).await;
     });
 }
 
 #[test]
-fn lost_records_in_the_active_segments_of_followers_are_read_from_the_bucket() {
+fn lost_records_in_the_active_segments_of_followers_are_repaired_from_the_bucket() {
     simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=1000\n", ..FOUR }, async |site| {
         fill(site, &[("remote.storage.enable", "true")]).await;
         wait_for(async || site.manifest(EVENTS).await.offsets.end.0, |end| *end == 10).await;

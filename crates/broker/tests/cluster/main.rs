@@ -17,6 +17,7 @@ mod chaos;
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
 mod client;
 mod closest_replica;
+mod compacted_backups;
 mod connections;
 mod controllers;
 mod coordinator_moves;
@@ -51,6 +52,7 @@ mod out_of_sync_replicas;
 mod queue;
 mod queue_failures;
 mod queue_resets;
+mod quiet_partitions;
 mod readers;
 mod recovery;
 mod replication;

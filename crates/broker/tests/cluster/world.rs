@@ -472,6 +472,10 @@ impl Cluster {
         self.machine(id).may_change_bucket = false;
     }
 
+    pub(crate) fn permit_bucket_changes(&mut self, id: u8) {
+        self.machine(id).may_change_bucket = true;
+    }
+
     /// Gives a stopped node a disk that it has had before, and returns its present one.
     pub(crate) fn swap_disk(&mut self, id: u8, disk: Arc<SimulatedDisk>) -> Arc<SimulatedDisk> {
         let machine = self.machine(id);

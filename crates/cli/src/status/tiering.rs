@@ -18,7 +18,7 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
     let (storage, mut output) = (&cluster.remote_storage, Output::default());
     let locations: BTreeSet<_> = storage.buckets.values().filter_map(|bucket| bucket.location.as_ref()).collect();
     locations.iter().for_each(|location| output.line(format_args!("tiered storage in {location}")));
-    storage.rehearsal_note().inspect(|note| output.line(note));
+    storage.note().inspect(|note| output.line(note));
     let mut counts = BTreeMap::<&str, usize>::new();
     for partition in cluster.partitions.iter().filter(|partition| storage.topics.contains_key(&partition.topic)) {
         *counts.entry(&partition.topic).or_default() += 1;
@@ -72,7 +72,7 @@ fn add_buckets(output: &mut Output, storage: &RemoteStorage) {
         ]
     });
     output.table(["BROKER", "BUCKET", "STATE", "LAG LIMIT", "BACKUP AGE"], rows);
-    storage.rehearsal_note().inspect(|note| output.line(note));
+    storage.note().inspect(|note| output.line(note));
 }
 
 /// Begins with the topics that need attention. `counts` has their numbers of partitions. Returns whether all is known.

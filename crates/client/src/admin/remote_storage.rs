@@ -19,8 +19,10 @@ pub struct RemoteStorage {
     pub buckets: BTreeMap<i32, BucketState>,
     /// The brokers that have replicas of tiered topics, but no bucket.
     pub without_bucket: Vec<i32>,
-    /// The sums of the tiered topics that the client may describe.
+    /// The sums of the tiered or backed up topics that the client may describe.
     pub topics: BTreeMap<String, TieredLog>,
+    /// The compacted topics that a restore would lack.
+    pub without_backup: BTreeSet<String>,
     /// The partitions by index, if one topic was asked for.
     pub partitions: BTreeMap<i32, TieredLog>,
     /// Whether some topics or partitions did not fit into a response.
@@ -118,6 +120,7 @@ impl RemoteStorage {
     /// Adds the response of a broker.
     pub fn add(&mut self, broker: i32, mut response: DescribeRemoteStorageResponse) {
         self.is_truncated |= response.omitted_entries > 0;
+        self.without_backup.extend(std::mem::take(&mut response.topics_without_backup));
         for entry in &mut response.entries {
             if !response.has_bucket {
                 entry.problem = Some("the replica is offline, because no bucket is set".to_owned());
@@ -149,11 +152,19 @@ impl RemoteStorage {
         }
     }
 
-    /// What to tell the operator of a cluster that only reads its bucket. That is intended, and so no finding.
+    /// What to tell the operator, although it may be intended and so is no finding.
     #[must_use]
-    pub fn rehearsal_note(&self) -> Option<&'static str> {
-        let note = "this cluster is the rehearsal of a restore: it reads the bucket, and uploads nothing";
-        self.buckets.values().any(|bucket| bucket.is_read_only).then_some(note)
+    pub fn note(&self) -> Option<String> {
+        if self.buckets.values().any(|bucket| bucket.is_read_only) {
+            return Some("this cluster is the rehearsal of a restore: it reads the bucket, and uploads nothing".into());
+        }
+        let names = Vec::from_iter(self.without_backup.iter().cloned());
+        (!names.is_empty()).then(|| {
+            format!(
+                "a restore would lack the compacted {}: backups need dohle.version 3 and remote.log.backup.topics",
+                named("topic", &names)
+            )
+        })
     }
 
     /// What is wrong. The other errors of a broker that cannot use the bucket are left out, because they repeat that.
@@ -208,7 +219,7 @@ pub enum TieringFinding {
     BackupsBehind(Vec<i32>, String),
     /// These brokers do not find what another one has written, the first one for this reason.
     BucketsDiffer(Vec<i32>, String),
-    /// These brokers cannot remove a deleted topic from the bucket, the first one for this reason.
+    /// These brokers cannot remove a deleted topic or old tails from the bucket, the first one for this reason.
     DeletionFails(Vec<i32>, String),
 }
 
@@ -254,7 +265,7 @@ impl TieringFinding {
                  of sync, and check remote.log.manager.copy.max.bytes.per.second."
             }
             Self::BackupsBehind(..) => {
-                "A restore would bring back older topics, users and offsets. Read the log of the broker."
+                "A restore would bring back older topics, users, offsets or records. Read the log of the broker."
             }
             Self::BucketsDiffer(..) => {
                 "A partition that moves loses its remote records. Copy the objects into one bucket, and give all brokers \
@@ -282,7 +293,9 @@ impl fmt::Display for TieringFinding {
                 write!(f, "the backups of {} are behind: {reason}", named("broker", ids))
             }
             Self::BucketsDiffer(_, reason) => write!(f, "the brokers do not see the same bucket: {reason}"),
-            Self::DeletionFails(_, reason) => write!(f, "a deleted topic stays in the bucket: {reason}"),
+            Self::DeletionFails(_, reason) => {
+                write!(f, "objects that are no longer needed stay in the bucket: {reason}")
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The rules for a node's settings of tiered storage. The bucket checks the names and values of its own settings.
 
 use super::Resolution;
-use crate::remote_storage::{BUCKET_PREFIX, COPY_MAX_AGE, METADATA_PREFIX, SYSTEM_ENABLE};
+use crate::mirror_config::NamePatterns;
+use crate::remote_storage::{BACKUP_TOPICS, BUCKET_PREFIX, COPY_MAX_AGE, METADATA_PREFIX, SYSTEM_ENABLE};
 use crate::settings::Setting;
 use crate::topic_config::TopicConfig;
 
@@ -43,6 +44,9 @@ impl<'a> Resolution<'a> {
         self.require(COPY_MAX_AGE, age_ms.is_none_or(|ms| ms == -1 || ms >= COPY_MAX_AGE_MIN_MS), || {
             format!("{COPY_MAX_AGE} must be at least {COPY_MAX_AGE_MIN_MS}, or -1 for no limit")
         });
+        if let Some(Err(error)) = self.settings.get(BACKUP_TOPICS).map(|topics| NamePatterns::parse(&topics.value)) {
+            self.require(BACKUP_TOPICS, false, || format!("{BACKUP_TOPICS} is invalid: {error}"));
+        }
         let defaults = TopicConfig::of_broker(&self.values);
         if !defaults.remote_log_storage_system_enable {
             return;

@@ -67,7 +67,7 @@ async fn state(request: &Request) -> Markup {
     request.viewer().note_mirrors(&cluster.mirrors);
     html! {
         (health::findings(request, &cluster))
-        (super::tiering::rehearsal(&cluster.remote_storage))
+        (super::tiering::note(&cluster.remote_storage))
         (ui::figures(html! { (health::figures(request, &cluster)) (activity.figures(&cluster)) }))
         (activity.charts(request, &cluster))
         (health::nodes(request, &cluster, &activity))

@@ -18,14 +18,14 @@ pub(super) async fn describe(admin: &Admin, topic: Option<&str>) -> Result<Remot
     Ok(storage)
 }
 
-pub(super) fn rehearsal(storage: &RemoteStorage) -> Markup {
-    html! { @if let Some(note) = storage.rehearsal_note() { (ui::notice(Tone::Info, ui::capitalized(note), "")) } }
+pub(super) fn note(storage: &RemoteStorage) -> Markup {
+    html! { @if let Some(note) = storage.note() { (ui::notice(Tone::Info, ui::capitalized(&note), "")) } }
 }
 
 /// What is wrong, and what to do.
 pub(super) fn notices(storage: &RemoteStorage) -> Markup {
     html! {
-        (rehearsal(storage))
+        (note(storage))
         (super::findings::notices(storage.findings()))
     }
 }

@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dohle_model::{LeaderEpoch, Offset, TopicPartition};
+use dohle_model::{Offset, TopicPartition};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_seams::{DiskFile, Fault};
 
@@ -16,7 +16,7 @@ use super::{KnownDamage, overlap};
 use crate::error::ReadError;
 use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::segment::{CorruptRange, Segment, SegmentScan};
+use crate::segment::{CorruptRange, ExpectedEpochs, Segment, SegmentScan};
 
 /// A disk fails to read whole pages.
 const PAGE_BYTES: usize = 4096;
@@ -76,11 +76,7 @@ pub struct SegmentCheck {
 }
 
 impl SegmentCheck {
-    pub(crate) fn new(
-        segment: &Arc<Segment>,
-        epochs: Vec<(LeaderEpoch, Offset)>,
-        known: KnownDamage,
-    ) -> io::Result<Self> {
+    pub(crate) fn new(segment: &Arc<Segment>, epochs: ExpectedEpochs, known: KnownDamage) -> io::Result<Self> {
         Ok(Self {
             segment: Arc::clone(segment),
             end_offset: segment.next_offset(),
@@ -145,8 +141,10 @@ impl PartitionLog {
     pub fn begin_check(&self, offset: Offset) -> io::Result<Option<SegmentCheck>> {
         let from = offset.max(self.reader.log_start_offset());
         let segments = self.reader.segments.load();
-        let Some(segment) = segments.iter().find(|segment| segment.next_offset() > from) else { return Ok(None) };
-        let check = SegmentCheck::new(segment, self.reader.leader_epochs(), self.reader.known_damage())?;
+        let Some(at) = segments.iter().position(|segment| segment.next_offset() > from) else { return Ok(None) };
+        let segment = &segments[at];
+        let epochs = ExpectedEpochs::around(&segments, at, self.reader.leader_epochs());
+        let check = SegmentCheck::new(segment, epochs, self.reader.known_damage())?;
         Ok(Some(SegmentCheck { truncations: self.truncations, derived: Some(DerivedFiles::of(segment)?), ..check }))
     }
 
@@ -209,16 +207,17 @@ impl LogReader {
             return Ok(IntactRecords::Damaged { end: hole.offsets.end, is_accepted });
         }
         let segments = self.segments.load_full();
-        let Some(segment) = segments.iter().find(|segment| segment.next_offset() > offset) else {
+        let Some(at) = segments.iter().position(|segment| segment.next_offset() > offset) else {
             return Ok(IntactRecords::Absent { end: Offset(i64::MAX) });
         };
-        read_intact(segment, self.leader_epochs(), offsets, bytes_max).map_err(ReadError::of(segment))
+        let epochs = ExpectedEpochs::around(&segments, at, self.leader_epochs());
+        read_intact(&segments[at], epochs, offsets, bytes_max).map_err(ReadError::of(&segments[at]))
     }
 }
 
 fn read_intact(
     segment: &Segment,
-    epochs: Vec<(LeaderEpoch, Offset)>,
+    epochs: ExpectedEpochs,
     offsets: &Range<Offset>,
     bytes_max: usize,
 ) -> io::Result<IntactRecords> {

@@ -21,7 +21,7 @@ use crate::log_reader::LogReader;
 use crate::partition_log::{NO_SNAPSHOT, PartitionLog};
 use crate::producer_state::{LastBatch, ProducerStates};
 use crate::retention::RemovedFiles;
-use crate::segment::{Segment, SegmentScan};
+use crate::segment::{ExpectedEpochs, Segment, SegmentScan};
 use crate::segment_writer::SegmentWriter;
 use crate::transaction_index::AbortedTransaction;
 use crate::truncated_records::TruncationKeeper;
@@ -59,6 +59,7 @@ pub struct RepairPlan {
     config: Arc<dohle_config::TopicConfig>,
     /// All segments up to the damaged one.
     segments: Vec<Arc<Segment>>,
+    epochs: ExpectedEpochs,
     truncations: u16,
     now_ms: i64,
 }
@@ -155,7 +156,7 @@ impl RepairPlan {
         let base_offset = self.old().base_offset();
         Ok(SegmentRepair {
             plan: self.clone(),
-            scan: scan_from(self.old(), 0)?.with_epochs(self.reader.leader_epochs()),
+            scan: scan_from(self.old(), 0)?.with_epochs(self.epochs.clone()),
             producers: producer_recovery::before_last(&self.segments)?,
             writer: SegmentWriter::create(&self.folder, &self.config, base_offset, self.now_ms)?,
             damage: self.reader.known_damage(),
@@ -292,7 +293,7 @@ impl RepairedSegment {
 }
 
 impl PartitionLog {
-    /// Plans the repair of the segment that begins at `base_offset`. `None` unless it is sealed and durable.
+    /// Plans the repair of the segment that begins at `base_offset`. `None` unless it is sealed and durable. Blocks.
     #[must_use]
     pub fn plan_repair(&self, base_offset: Offset, now_ms: i64) -> Option<RepairPlan> {
         let segments = self.reader.segments.load();
@@ -302,6 +303,7 @@ impl PartitionLog {
             reader: Arc::clone(&self.reader),
             config: Arc::clone(&self.config),
             segments: segments[..=at].to_vec(),
+            epochs: ExpectedEpochs::around(&segments, at, self.reader.leader_epochs()),
             truncations: self.truncations,
             now_ms,
         })

@@ -12,7 +12,7 @@ use crate::damage::check::SegmentCheck;
 use crate::folder::base_offset_of;
 use crate::leader_epochs::LeaderEpochs;
 use crate::producer_recovery;
-use crate::segment::Segment;
+use crate::segment::{ExpectedEpochs, Segment};
 use crate::segment_checkpoint::SyncedSegment;
 use crate::waiting::Waiting;
 
@@ -143,9 +143,10 @@ impl LogLoader<'_> {
     ) -> io::Result<()> {
         self.damage.forget_before(offsets.start);
         self.damage.remove_holes(&(offsets.end..Offset(i64::MAX)));
-        for segment in segments {
+        for (at, segment) in segments.iter().enumerate() {
             if self.damage.has_hole_in(&(segment.base_offset()..segment.next_offset())) {
-                let mut check = SegmentCheck::new(segment, epochs.entries().to_vec(), self.damage.clone())?;
+                let expected = ExpectedEpochs::around(segments, at, epochs.entries().to_vec());
+                let mut check = SegmentCheck::new(segment, expected, self.damage.clone())?;
                 check.advance(u64::MAX)?;
                 check.finish(&self.options.topic_partition).apply_to(&mut self.damage);
             }

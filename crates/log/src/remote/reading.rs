@@ -4,6 +4,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 
 use super::{Chunk, RemoteError, RemoteLog};
@@ -54,6 +55,25 @@ impl LogReader {
             offset = end;
         }
         Ok(ControlFlow::Continue(offset))
+    }
+
+    /// Reads about `max_bytes` of the bucket's copy of local records, from the batch with `offset` on. The last batch
+    /// may be incomplete. Returns no bytes if there is no such copy. Blocks.
+    ///
+    /// # Errors
+    /// While the records are being downloaded, or the bucket fails.
+    pub fn read_uploaded(&self, offset: Offset, max_bytes: usize) -> Result<Bytes, ReadError> {
+        let remote = self.remote.log.get().filter(|_| self.was_tiered());
+        let Some(chunk) = remote.map(|remote| remote.uploaded_chunk(offset)).transpose()?.flatten() else {
+            return Ok(Bytes::new());
+        };
+        let failed = |error| self.chunk_error(&chunk, error);
+        let Some(batch) = chunk.find(offset, i64::MIN, Waiting::ForDisk).map_err(failed)? else {
+            return Ok(Bytes::new());
+        };
+        let left = usize::try_from(chunk.size_bytes - batch.position).unwrap_or(usize::MAX);
+        let size_bytes = max_bytes.max(batch.size_bytes()).min(left);
+        Ok(chunk.file.read_region(batch.position, size_bytes).map_err(failed)?.into())
     }
 
     /// The aborted transactions with records in `range`, which lies before `segments`, the whole local log.

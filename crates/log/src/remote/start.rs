@@ -14,13 +14,14 @@ use dohle_seams::OpenMode;
 use crate::folder::Folder;
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_log::PartitionLog;
-use crate::producer_reset::{abort_markers, placed};
 use crate::producer_state::ProducerStates;
 use crate::segment::Segment;
 use crate::{checkpoint, producer_recovery, producer_snapshot};
 
 /// Has a lower bound of the log start offset, and takes the place of the first segment in that. Kafka ignores it.
 pub(crate) const START_FILE: &str = "remote-log-start";
+/// Exists while a log is being filled from the bucket, so that it does not lead with a part of these records.
+pub(crate) const RESTORING_FILE: &str = "remote-log-restoring";
 
 /// What a log knows of the records before an offset, without having them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,21 +104,42 @@ impl PartitionLog {
         })
     }
 
-    /// Deletes all local records, and continues after the remote ones that `state` describes. A log that is about to
-    /// lead passes its epoch as `aborting_in`: the rest of the open transactions is lost, so it aborts them. Blocks.
+    /// Notes durably that the log is going to be filled from the bucket. Blocks.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub fn begin_restoring(&mut self) -> io::Result<()> {
+        self.folder.disk.replace_file(&self.folder.path.join(RESTORING_FILE), b"")?;
+        self.reader.remote.is_half_restored.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Reverses [`Self::begin_restoring`], if that was called. Blocks.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub fn end_restoring(&mut self) -> io::Result<()> {
+        if self.reader.is_half_restored() {
+            self.folder.remove_if_there(&self.folder.path.join(RESTORING_FILE))?;
+            self.folder.sync()?;
+            self.reader.remote.is_half_restored.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Deletes all local records, and continues after the remote ones that `state` describes. Blocks.
     ///
     /// # Errors
     /// The disk's error, after which the log must be reopened, or that `state` is not valid.
-    pub fn restart_after(&mut self, state: &LogState, aborting_in: Option<LeaderEpoch>, now_ms: i64) -> io::Result<()> {
-        let (offset, producers) = (state.offset, state.producers().ok_or(io::ErrorKind::InvalidData)?);
-        let markers =
-            aborting_in.map_or_else(Vec::new, |epoch| placed(&abort_markers(&producers, now_ms), offset, epoch));
+    pub fn restart_after(&mut self, state: &LogState, now_ms: i64) -> io::Result<()> {
+        let offset = state.offset;
+        let producers = state.producers().ok_or(io::ErrorKind::InvalidData)?;
         self.remove_content()?;
         // An old segment must not reappear beside the new epochs.
         self.folder.sync()?;
         let earlier = state.epochs.iter().copied().filter(|(_, start)| *start < offset);
         let epochs = self.reader.change_epochs(|epochs| {
-            epochs.replace(earlier.chain(aborting_in.map(|epoch| (epoch, offset))))?;
+            epochs.replace(earlier)?;
             epochs.file_to_sync()
         })?;
         let epochs = epochs.map(|path| self.folder.disk.open(&path, OpenMode::Read)).transpose()?;
@@ -125,11 +147,10 @@ impl PartitionLog {
         epochs.iter().chain(&snapshot).try_for_each(|file| file.sync())?;
         write_start(&self.folder, state.log_start_offset)?;
         // This decides: a start that finds no segment discards the other files.
-        self.folder.disk.replace_file(&self.folder.file(offset, "log"), &markers)?;
+        self.folder.disk.replace_file(&self.folder.file(offset, "log"), &[])?;
         let offsets = offset..Offset(i64::MAX);
         let (segment, _) =
             Segment::recover(&self.folder, offsets, offset, self.index_bytes(), self.index_interval_bytes(), now_ms)?;
-        let end = segment.next_offset();
         self.forget_content(offset);
         self.names_changed = true;
         self.reader.cleaned_end.store(0, Ordering::Release);
@@ -138,7 +159,7 @@ impl PartitionLog {
         self.reader.confirm();
         self.reader.segments.store(Arc::new(vec![Arc::new(segment)]));
         self.reader.log_start_offset.store(state.log_start_offset.0, Ordering::Release);
-        self.reader.log_end_offset.store(end.0, Ordering::Release);
-        self.rebuild_producers(end)
+        self.reader.log_end_offset.store(offset.0, Ordering::Release);
+        self.rebuild_producers(offset)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads sealed segments for their upload, and verifies them: the other replicas delete their copies afterwards.
+//! Reads segments for their upload, and verifies them: the other replicas delete their copies afterwards.
 
 use std::io;
 use std::ops::Range;
@@ -9,22 +9,44 @@ use dohle_model::Offset;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 
 use crate::error::ReadError;
-use crate::gaps::batch_headers;
+use crate::gaps::{batch_headers, has_gap};
 use crate::log_reader::{LogReader, aborted_in};
+use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
 use crate::transaction_index::AbortedTransaction;
 use crate::waiting::Waiting;
 use crate::{producer_recovery, producer_snapshot};
 
-/// The rest of a sealed segment, from some offset on. Replicas do not roll at the same offsets.
+/// Whole batches of one segment. Remote segments begin and end at other offsets than local ones.
 #[derive(Clone, Debug)]
-pub struct SealedSegment {
+pub struct SegmentPart {
     segments: Arc<Vec<Arc<Segment>>>,
     at: usize,
     /// The offsets that it covers.
     pub offsets: Range<Offset>,
     /// Whether it has records that another replica may still have to provide.
     is_damaged: bool,
+    /// The producers at its end, if that is not the end of a sealed segment.
+    cut: Option<LogCut>,
+}
+
+/// The producers at an offset that was the end of the log. An upload can end there without a roll of the segment.
+#[derive(Clone, Debug)]
+pub struct LogCut {
+    /// That offset.
+    pub offset: Offset,
+    last_stable_offset: Offset,
+    producer_snapshot: Bytes,
+}
+
+/// The segments that a log had at one moment. Compaction changes no part of it, but may delete its files.
+#[derive(Clone, Debug)]
+pub struct LogSnapshot {
+    segments: Arc<Vec<Arc<Segment>>>,
+    /// Its first readable offset.
+    pub start: Offset,
+    /// Its end.
+    pub cut: LogCut,
 }
 
 /// Whole batches, which have been verified.
@@ -38,6 +60,8 @@ pub struct ChunkContent {
     pub data_end: Offset,
     /// The largest timestamp, or -1.
     pub max_timestamp: i64,
+    /// Whether any of its offsets lacks its record, as after compaction.
+    pub has_gap: bool,
 }
 
 /// The transactions and producers at the end of a segment.
@@ -62,14 +86,66 @@ pub struct LocalTail {
     pub size_bytes: u64,
 }
 
+impl PartitionLog {
+    /// The producers at the end of the log. It is valid until the log is truncated.
+    #[must_use]
+    pub fn cut(&self) -> LogCut {
+        let offset = self.reader.log_end_offset();
+        LogCut {
+            offset,
+            last_stable_offset: self.producers.first_open_transaction().unwrap_or(offset),
+            producer_snapshot: producer_snapshot::encode(&self.producers),
+        }
+    }
+
+    /// The whole local log. It is valid until the log is truncated.
+    #[must_use]
+    pub fn snapshot(&self) -> LogSnapshot {
+        let segments = self.reader.segments.load_full();
+        LogSnapshot { segments, start: self.reader.local_log_start_offset(), cut: self.cut() }
+    }
+}
+
 impl LogReader {
+    /// The rest of the segment that covers `offset`, up to `end` at most. `None` if that is empty or not local.
+    fn part_of(&self, segments: Arc<Vec<Arc<Segment>>>, offset: Offset, end: Offset) -> Option<SegmentPart> {
+        let at = segments.partition_point(|segment| segment.base_offset() <= offset).checked_sub(1)?;
+        let offsets = offset..segments.get(at + 1).map_or(end, |next| next.base_offset().min(end));
+        let is_damaged = self.has_unreadable_in(&offsets);
+        (!offsets.is_empty()).then_some(SegmentPart { segments, at, offsets, is_damaged, cut: None })
+    }
+
+    /// The first segment's share of `offsets`, which end at a batch. `None` if that is empty or not local.
+    #[must_use]
+    pub fn segment_part(&self, offsets: Range<Offset>) -> Option<SegmentPart> {
+        self.part_of(self.segments.load_full(), offsets.start, offsets.end)
+    }
+
+    /// Like [`Self::segment_part`], from `offset` up to a cut.
+    #[must_use]
+    pub fn part_before(&self, offset: Offset, cut: &LogCut) -> Option<SegmentPart> {
+        self.segment_part(offset..cut.offset).map(|part| part.ending_at(cut))
+    }
+
+    /// Like [`Self::part_before`], among the segments of a snapshot.
+    #[must_use]
+    pub fn part_in(&self, offset: Offset, snapshot: &LogSnapshot) -> Option<SegmentPart> {
+        let part = self.part_of(Arc::clone(&snapshot.segments), offset, snapshot.cut.offset)?;
+        Some(part.ending_at(&snapshot.cut))
+    }
+
+    /// Whether the log still has the segment of a part. Otherwise, its files may be gone.
+    #[must_use]
+    pub fn has_segment_of(&self, part: &SegmentPart) -> bool {
+        self.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &part.segments[part.at]))
+    }
+
     /// The segment that covers `offset`, from there on. `None` unless it is local and sealed.
     #[must_use]
-    pub fn sealed_segment(&self, offset: Offset) -> Option<SealedSegment> {
+    pub fn sealed_segment(&self, offset: Offset) -> Option<SegmentPart> {
         let segments = self.segments.load_full();
-        let at = segments.partition_point(|segment| segment.base_offset() <= offset).checked_sub(1)?;
-        let offsets = offset..segments.get(at + 1)?.base_offset();
-        Some(SealedSegment { is_damaged: self.has_unreadable_in(&offsets), offsets, segments, at })
+        let sealed_end = segments.last()?.base_offset();
+        self.part_of(segments, offset, sealed_end)
     }
 
     /// Measures the local records from `offset` on.
@@ -100,15 +176,19 @@ impl LogReader {
     }
 }
 
-impl SealedSegment {
+impl SegmentPart {
     fn segment(&self) -> &Segment {
         &self.segments[self.at]
     }
 
-    /// Whether it has been synced.
+    fn ending_at(self, cut: &LogCut) -> Self {
+        Self { cut: (self.offsets.end == cut.offset).then(|| cut.clone()), ..self }
+    }
+
+    /// Whether its segment is sealed, and has been synced.
     #[must_use]
     pub fn is_durable(&self) -> bool {
-        self.segment().is_durable()
+        self.at + 1 < self.segments.len() && self.segment().is_durable()
     }
 
     /// The time from which its age counts, in milliseconds since 1970. Blocks.
@@ -132,15 +212,23 @@ impl SealedSegment {
         if self.is_damaged {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the segment is damaged, and awaits its repair"));
         }
-        let Some(first) = segment.find(offset, Waiting::ForDisk)? else {
+        // In this order, because the segment may grow.
+        let size_bytes = segment.size_bytes();
+        let behind = segment.find(self.offsets.end, Waiting::ForDisk)?;
+        if behind.is_some_and(|batch| batch.base_offset < self.offsets.end) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch reaches beyond the end of the upload"));
+        }
+        let end_position = behind.map_or(size_bytes, |batch| batch.position);
+        let Some(first) = segment.find(offset, Waiting::ForDisk)?.filter(|first| first.position < end_position) else {
             return Ok(ChunkContent {
                 bytes: Bytes::new(),
                 end_offset: self.offsets.end,
                 data_end: offset,
                 max_timestamp: -1,
+                has_gap: true,
             });
         };
-        let left = usize::try_from(segment.size_bytes().saturating_sub(first.position)).unwrap_or(usize::MAX);
+        let left = usize::try_from(end_position - first.position).unwrap_or(usize::MAX);
         let bytes = segment.file()?.read_region(first.position, max_bytes.max(first.size_bytes()).min(left))?;
         let (mut size, mut end, mut max_timestamp) = (0, segment.base_offset(), -1);
         let damaged = |size: usize| {
@@ -158,6 +246,7 @@ impl SealedSegment {
             size += header.size_bytes();
             (end, max_timestamp) = (Offset(header.last_offset() + 1), max_timestamp.max(header.max_timestamp));
         }
+        let has_gap = has_gap(&bytes[..size], offset) || (size == left && end < self.offsets.end);
         if size == left {
             end = self.offsets.end;
         } else {
@@ -168,7 +257,7 @@ impl SealedSegment {
             }
         }
         let data_end = self.data_end(&bytes[..size], offset..end)?;
-        Ok(ChunkContent { bytes: Bytes::from(bytes).slice(..size), end_offset: end, data_end, max_timestamp })
+        Ok(ChunkContent { bytes: Bytes::from(bytes).slice(..size), end_offset: end, data_end, max_timestamp, has_gap })
     }
 
     fn data_end(&self, batches: &[u8], offsets: Range<Offset>) -> io::Result<Offset> {
@@ -188,7 +277,7 @@ impl SealedSegment {
         Ok(data.last().map_or(offsets.start, |header| Offset(header.last_offset() + 1)))
     }
 
-    /// Reads what follows from the segment's batches. Blocks.
+    /// Reads what follows from its batches. Blocks.
     ///
     /// # Errors
     /// The disk's error.
@@ -196,7 +285,15 @@ impl SealedSegment {
         let (failed, mut aborted) = (ReadError::of(self.segment()), Vec::new());
         let markers = self.offsets.start..Offset(i64::MAX);
         self.segment().find_aborted(&markers, Waiting::ForDisk, &mut aborted).map_err(&failed)?;
-        let producers = producer_recovery::before_last(&self.segments[..=self.at + 1]).map_err(&failed)?;
+        aborted.retain(|transaction| transaction.last_offset < self.offsets.end);
+        if let Some(LogCut { last_stable_offset, producer_snapshot, .. }) = self.cut.clone() {
+            return Ok(SegmentEnd { aborted, last_stable_offset, producer_snapshot });
+        }
+        let producers = match self.segments.get(self.at + 1).filter(|next| next.base_offset() == self.offsets.end) {
+            Some(_) => producer_recovery::before_last(&self.segments[..=self.at + 1]),
+            None => producer_recovery::at(&self.segments[..=self.at], self.offsets.end),
+        };
+        let producers = producers.map_err(&failed)?;
         Ok(SegmentEnd {
             aborted,
             last_stable_offset: producers.first_open_transaction().unwrap_or(self.offsets.end),

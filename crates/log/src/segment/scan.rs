@@ -10,9 +10,10 @@ use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right};
 use dohle_seams::DiskFile;
 
-use super::RELATIVE_MAX;
+use super::{RELATIVE_MAX, Segment};
 use crate::batch_search::{SMALL_BYTES, find_valid_batch, has_right_crc};
-use crate::batch_walk::{BatchWalk, SWEEP_BYTES};
+use crate::batch_walk::{BatchWalk, LOOKUP_BYTES, SWEEP_BYTES};
+use crate::waiting::Waiting;
 
 /// Bytes without a valid batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,44 @@ pub(crate) struct CorruptRange {
     pub(crate) bytes: Range<u64>,
     /// The offsets that may have been there.
     pub(crate) offsets: Range<Offset>,
+}
+
+/// What the leader epochs of a segment's batches are compared with.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ExpectedEpochs {
+    /// The leader epochs of the log with their start offsets.
+    listed: Vec<(LeaderEpoch, Offset)>,
+    /// The epoch of the batch before the segment, if that can be read and agrees with the list.
+    before: Option<i32>,
+    /// The same for the batch behind the segment.
+    behind: Option<i32>,
+}
+
+impl ExpectedEpochs {
+    /// For the segment at the position `at` of a log that lists these epochs. Blocks.
+    pub(crate) fn around(segments: &[Arc<Segment>], at: usize, listed: Vec<(LeaderEpoch, Offset)>) -> Self {
+        let mut epochs = Self { listed, before: None, behind: None };
+        let agreed_epoch = |segment: &Segment, offset: Offset| {
+            let position = segment.find(offset, Waiting::ForDisk).ok()??.position;
+            let mut walk = BatchWalk::new(segment.file().ok()?, position, segment.size_bytes(), LOOKUP_BYTES);
+            let header = walk.header().ok()??;
+            Some(header.partition_leader_epoch).filter(|epoch| Some(*epoch) == epochs.at(header.base_offset))
+        };
+        let before = segments[..at].last().and_then(|previous| agreed_epoch(previous, previous.next_offset().plus(-1)));
+        let behind = segments.get(at + 1).and_then(|next| agreed_epoch(next, next.base_offset()));
+        epochs.before = before;
+        epochs.behind = behind;
+        epochs
+    }
+
+    /// The number of epochs that have begun at `offset`.
+    fn begun_count(&self, offset: i64) -> usize {
+        self.listed.partition_point(|(_, start)| start.0 <= offset)
+    }
+
+    fn at(&self, offset: i64) -> Option<i32> {
+        self.listed[..self.begun_count(offset)].last().map(|(epoch, _)| epoch.0)
+    }
 }
 
 /// A position in a segment's file.
@@ -33,8 +72,8 @@ pub(crate) struct SegmentScan {
     next_offset: Offset,
     /// The offset at which the segment ends, or the largest one if that is not known.
     end_offset: Offset,
-    /// The leader epochs of the log with their start offsets. Empty if the batches are not compared with them.
-    epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Empty if the leader epochs of the batches are not checked.
+    epochs: ExpectedEpochs,
     /// Whether the last intact batch had another epoch than these, which then may be what is damaged.
     doubts_epochs: bool,
     /// The epoch of the last intact batch.
@@ -51,15 +90,16 @@ impl SegmentScan {
             base_offset: offsets.start,
             next_offset: offsets.start,
             end_offset: offsets.end,
-            epochs: Vec::new(),
+            epochs: ExpectedEpochs::default(),
             doubts_epochs: false,
             last_epoch: None,
         }
     }
 
     /// Also compares the leader epochs of the batches with these.
-    pub(crate) fn with_epochs(self, epochs: Vec<(LeaderEpoch, Offset)>) -> Self {
-        Self { epochs, ..self }
+    pub(crate) fn with_epochs(self, epochs: ExpectedEpochs) -> Self {
+        let last_epoch = epochs.before.filter(|_| self.position() == 0);
+        Self { epochs, last_epoch, ..self }
     }
 
     pub(crate) fn position(&self) -> u64 {
@@ -147,20 +187,21 @@ impl SegmentScan {
         if next.is_some_and(|next| self.differs_in_epoch(&next)) {
             return Ok(false);
         }
-        // At the ends of a segment, the neighbouring entries of the list stand for the neighbours.
-        let begun = self.epochs.partition_point(|(_, start)| start.0 <= header.base_offset);
-        let listed = |at: usize| self.epochs[at.min(self.epochs.len() - 1)].0.0;
+        // Entries of the list stand for the neighbours that are unknown.
+        let begun = self.epochs.begun_count(header.base_offset);
+        let listed = |at: usize| self.epochs.listed[at.min(self.epochs.listed.len() - 1)].0.0;
+        let is_last = self.position() + header.size_bytes() as u64 >= self.size_bytes;
+        let next_epoch = next.map(|next| next.partition_leader_epoch).or(self.epochs.behind.filter(|_| is_last));
         let lowest = self.last_epoch.unwrap_or_else(|| listed(begun.saturating_sub(2)));
-        let highest = next.map_or_else(|| listed(begun), |next| next.partition_leader_epoch);
+        let highest = next_epoch.unwrap_or_else(|| listed(begun));
         Ok(!(lowest..=highest).contains(&header.partition_leader_epoch))
     }
 
     /// Whether the log lists another leader epoch at the offset of a batch.
     pub(crate) fn differs_in_epoch(&self, header: &BatchHeader) -> bool {
         const UNKNOWN_EPOCH: i32 = -1;
-        let begun = self.epochs.partition_point(|(_, start)| start.0 <= header.base_offset);
-        let Some((expected, _)) = self.epochs[..begun].last() else { return false };
-        header.partition_leader_epoch != UNKNOWN_EPOCH && header.partition_leader_epoch != expected.0
+        let Some(expected) = self.epochs.at(header.base_offset) else { return false };
+        header.partition_leader_epoch != UNKNOWN_EPOCH && header.partition_leader_epoch != expected
     }
 
     fn header_after(&mut self, header: &BatchHeader) -> io::Result<Option<BatchHeader>> {

@@ -74,7 +74,7 @@ fn copy_in_another_directory_has_both_starts() {
 }
 
 #[test]
-fn interrupted_restart_neither_raises_the_start_nor_leaves_a_transaction_open() {
+fn interrupted_restart_neither_raises_the_start_nor_passes_for_a_finished_one() {
     // Beyond 2^31, like the offsets of an old topic.
     let state = LogState { offset: Offset(1 << 40), ..tiered(&disk(0)).state_before(Offset(100)).unwrap() };
     for seed in 0.. {
@@ -83,15 +83,16 @@ fn interrupted_restart_neither_raises_the_start_nor_leaves_a_transaction_open() 
         log.remove_uploaded_segments(Offset(100)).unwrap();
         flush(&mut log);
         disk.fail_after(Some(seed / 3));
-        let is_done = log.restart_after(&state, Some(LeaderEpoch(5)), NOW).is_ok();
+        let is_done = log.begin_restoring().and_then(|()| log.restart_after(&state, NOW)).is_ok();
         disk.power_loss();
         disk.fail_after(None);
         let reader = open(&disk).reader();
         assert_eq!(reader.log_start_offset(), Offset(0), "seed {seed}");
         assert_eq!(reader.is_unconfirmed(), reader.log_end_offset() == Offset(0), "seed {seed}");
         if is_done || reader.log_end_offset() >= state.offset {
-            assert_eq!(reader.last_stable_offset(reader.log_end_offset()), state.offset.plus(1), "seed {seed}");
-            assert_eq!(reader.leader_epochs(), [(LeaderEpoch(3), Offset(0)), (LeaderEpoch(5), state.offset)]);
+            assert!(reader.is_half_restored(), "seed {seed}");
+            assert!(reader.last_stable_offset(state.offset) < state.offset, "seed {seed}: a transaction is open");
+            assert_eq!(reader.leader_epochs(), [(LeaderEpoch(3), Offset(0))]);
         }
         if is_done {
             break;

@@ -3,13 +3,11 @@
 use std::io;
 
 use dohle_log::{LogState, PartitionLog, ReadError};
-use dohle_metadata::{LeaderRecoveryState, PartitionImage};
 use dohle_model::{LeaderEpoch, Offset};
 
 use crate::following::FollowingError;
-use crate::leading::leader_state::LeaderState;
 use crate::partition::locked_log::LockedLog;
-use crate::partition::{Partition, PartitionError, Role};
+use crate::partition::{Partition, PartitionError};
 use crate::removal::{Removal, RemovalError};
 
 impl Partition {
@@ -29,80 +27,17 @@ impl Partition {
         !config.remote_storage_enable && config.remote_log_delete_on_disable && !self.may_have_stale_limits()
     }
 
-    /// Whether this replica, which `image` makes the leader, may lack records that were committed.
-    pub(crate) fn may_be_behind(&self, image: &PartitionImage, rebuilt_epoch: Option<LeaderEpoch>) -> bool {
-        let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
-        // Each crash of a sole replica is followed by an unclean election, but it has synced all that it has uploaded.
-        let may_lack_records =
-            image.replicas.len() > 1 || self.has_lost_end() || self.reader().latest_epoch() < rebuilt_epoch;
-        image.leader_recovery_state == LeaderRecoveryState::Recovering && may_lack_records && !goes_on_leading
-    }
-
-    /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
-    /// empty or old log would cut off the later remote records.
-    pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
-        let may_be_behind = state.may_be_behind || self.reader().is_unconfirmed();
-        may_be_behind && self.config().remote_storage_enable && state.leader_epoch().0 > 0
-    }
-
-    /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.
-    #[must_use]
-    pub fn restoring_epoch(&self) -> Option<LeaderEpoch> {
-        if let Role::Restoring(state) = &*self.role.read() { Some(state.leader_epoch()) } else { None }
-    }
-
-    /// Begins to lead after the records in the bucket, if there are any, unless its role has changed. Blocks.
-    ///
-    /// # Errors
-    /// The disk's error.
-    pub fn finish_restoring(&self, epoch: LeaderEpoch, remote: Option<&LogState>) -> Result<(), PartitionError> {
-        let mut log = self.lock_log();
-        let mut state = match &*self.role.read() {
-            Role::Restoring(state) if state.leader_epoch() == epoch => state.clone(),
-            _ => return Ok(()),
-        };
-        if let Some(remote) = remote {
-            // Mirrored transactions end with the markers of the source, or with the reset of the producers.
-            let last_epoch = remote.epochs.iter().rfind(|(_, start)| *start < remote.offset).map(|it| it.0);
-            let is_mirrored = state.mirror.as_ref().is_some_and(|mirror| last_epoch < Some(mirror.base_epoch));
-            let aborting_in = if is_mirrored { None } else { Some(epoch) };
-            match self.continue_after(&mut log, remote, aborting_in) {
-                Ok(()) => {}
-                Err(RemovalError::Outdated) => return Ok(()),
-                Err(error) => return Err(PartitionError::Offline(error.to_string().into())),
-            }
-        }
-        let operation = self.directory().operation();
-        self.begin_epoch(&mut log, &mut state);
-        drop(operation);
-        let mut role = self.role.write();
-        // The log's lock admits no other role meanwhile, except that of being idle.
-        if matches!(*role, Role::Restoring(_)) {
-            self.change_role(&mut role, Role::Leader(*state));
-        }
-        drop(role);
-        drop(log);
-        self.mark();
-        self.advance_high_watermark();
-        Ok(())
-    }
-
     /// Empties the log of a follower, and continues where its leader has local records. Blocks.
     pub(crate) fn follow_after(&self, leader_epoch: LeaderEpoch, state: &LogState) -> Result<(), FollowingError> {
         self.as_follower(leader_epoch, |log| {
             self.cancel_resync(leader_epoch);
-            Ok(self.continue_after(log, state, None)?)
+            Ok(self.continue_after(log, state)?)
         })
     }
 
-    fn continue_after(
-        &self,
-        log: &mut LockedLog<'_>,
-        state: &LogState,
-        aborting_in: Option<LeaderEpoch>,
-    ) -> Result<(), RemovalError> {
+    pub(super) fn continue_after(&self, log: &mut LockedLog<'_>, state: &LogState) -> Result<(), RemovalError> {
         let before = self.reader().log_end_offset();
-        log.remove(Removal::BehindBucket { state, aborting_in })?;
+        log.remove(Removal::BehindBucket { state })?;
         tracing::info!(
             topic_partition = %self.topic_partition(),
             from = before.0,
@@ -110,6 +45,15 @@ impl Partition {
             "continuing after the records in remote storage"
         );
         Ok(())
+    }
+
+    /// Whether the brokers may keep a backup of it in the bucket: its topic is compacted, and so cannot be tiered.
+    #[must_use]
+    pub fn may_have_backup(&self) -> bool {
+        let config = self.config();
+        let is_local = !config.remote_storage_enable && !self.reader().has_remote_records();
+        let is_application_state = config.cleanup_policy.compact && !self.topic_partition().topic.is_internal();
+        config.remote_log_storage_system_enable && is_local && is_application_state
     }
 
     /// See [`PartitionLog::state_before`]. Blocks.

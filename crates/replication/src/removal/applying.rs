@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use dohle_log::{
     CompactedSegment, Expiry, KeptTruncation, LogState, PartitionLog, RemovedFiles, TruncationCause, TruncationKeeper,
 };
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::Offset;
 use dohle_seams::RandomnessExt;
 use parking_lot::MutexGuard;
 
@@ -67,10 +67,6 @@ impl<'a> Remover<'a> {
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
-            Removal::LostUpload { end } => {
-                let removed = log.keep_uploaded_segments(end, self.required_keeper()?).map_err(halfway)?;
-                self.delete_later(removed);
-            }
             Removal::Compaction(compacted) => self.replace_segments(log, compacted)?,
             Removal::DeleteRecords { start }
             | Removal::RemoteRetention { start }
@@ -102,7 +98,12 @@ impl<'a> Remover<'a> {
                 self.check_room_for_restart(0)?;
                 self.restart(log, start)?;
             }
-            Removal::BehindBucket { state, aborting_in } => self.restart_after(log, state, aborting_in)?,
+            Removal::BehindBucket { state } => self.restart_after(log, state)?,
+            Removal::BehindBackup { start } => {
+                self.check_room_for_restart(0)?;
+                log.keep_segments(reader.log_start_offset(), self.required_keeper()?).map_err(halfway)?;
+                self.restart(log, start)?;
+            }
             Removal::Resync(copy) => self.replace_log(log, *copy)?,
             Removal::Repair(repaired) => {
                 let removed = log.replace_damaged(*repaired, self.required_keeper()?).map_err(halfway)?;
@@ -178,19 +179,14 @@ impl<'a> Remover<'a> {
         Ok(())
     }
 
-    fn restart_after(
-        &mut self,
-        log: &mut PartitionLog,
-        state: &LogState,
-        aborting_in: Option<LeaderEpoch>,
-    ) -> io::Result<()> {
+    fn restart_after(&mut self, log: &mut PartitionLog, state: &LogState) -> io::Result<()> {
         self.check_room_for_restart(state.producer_snapshot.len())?;
         let reader = self.partition.reader();
         let kept_from = if reader.log_end_offset() > state.offset { state.offset } else { reader.log_start_offset() };
         if let Some(keeper) = self.keeper() {
             log.keep_segments(kept_from, keeper).map_err(halfway)?;
         }
-        log.restart_after(state, aborting_in, self.now_ms).map_err(halfway)?;
+        log.restart_after(state, self.now_ms).map_err(halfway)?;
         self.partition.flushes.on_truncated(Offset(0));
         Ok(())
     }

@@ -233,8 +233,8 @@ impl ReplicaManager {
             if self.compactor().uncleanable.lock().contains(&identity(&partition)) {
                 continue;
             }
-            let high_watermark = partition.high_watermark();
-            match partition.with_open_log(|log| log.compaction_need(high_watermark, now_ms)) {
+            let end = partition.reader().compactable_end(partition.high_watermark());
+            match partition.with_open_log(|log| log.compaction_need(end, now_ms)) {
                 Some(Ok(Some(dirty_ratio))) => waiting.push((dirty_ratio, partition)),
                 Some(Err(error)) => partition.fail(&error),
                 Some(Ok(None)) | None => {}
@@ -364,7 +364,8 @@ impl Partition {
 
     /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
     pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
-        let (now_ms, stable_end) = (self.environment.clock.now_ms(), self.last_stable_offset());
+        let now_ms = self.environment.clock.now_ms();
+        let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
         let choose =
             |log: &mut PartitionLog| if self.is_resyncing() { Ok(None) } else { log.compaction(stable_end, now_ms) };

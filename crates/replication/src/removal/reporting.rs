@@ -40,15 +40,13 @@ impl<'a> Report<'a> {
             | Removal::RemoteStorageDisabled
             | Removal::LeaderStart { .. }
             | Removal::SourceStart { .. } => Part::Start,
-            Removal::Retention
-            | Removal::Upload { .. }
-            | Removal::LostUpload { .. }
-            | Removal::NewLeaderStart { .. } => Part::OldestSegments,
+            Removal::Retention | Removal::Upload { .. } | Removal::NewLeaderStart { .. } => Part::OldestSegments,
             Removal::Compaction(compacted) => Part::Within(compacted.offsets()),
             Removal::Repair(repaired) => Part::Corrupt(repaired.offsets()),
             Removal::Divergence { .. } | Removal::MirrorTruncation { .. } => Part::End,
             Removal::BehindLeader { .. }
             | Removal::BehindBucket { .. }
+            | Removal::BehindBackup { .. }
             | Removal::Resync(_)
             | Removal::BehindSource { .. }
             | Removal::MirrorRestart { .. } => Part::Whole,

@@ -135,15 +135,14 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             still(compacted.offsets().end <= offsets.high_watermark)?;
             Ok(Disposal::Delete)
         }
-        Removal::Upload { end } | Removal::LostUpload { end } => {
+        Removal::Upload { end } => {
             still(replica.was_tiered)?;
             still(config.remote_storage_enable && !config.remote_log_copy_disable)?;
             only_committed(end)?;
-            let is_due = matches!(removal, Removal::Upload { .. });
-            Ok(if is_due { Disposal::Delete } else { Disposal::SetAside(TruncationCause::Replacement) })
+            Ok(Disposal::Delete)
         }
         Removal::RemoteRetention { start } => {
-            still(is_leader)?;
+            still(is_leader || *standing == Standing::Restoring)?;
             only_committed(start)?;
             Ok(Disposal::Delete)
         }
@@ -175,7 +174,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             only_forwards(start)?;
             Ok(replica.given_up())
         }
-        Removal::BehindBucket { state, .. } => {
+        Removal::BehindBucket { state } => {
             still(is_follower || *standing == Standing::Restoring)?;
             require(state.is_valid(), state.offset, "the state before that offset is damaged")?;
             // The bucket need not have the records from that offset on.
@@ -184,6 +183,11 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             let is_last_copy = *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
             let is_kept = has_later_records || is_last_copy;
             Ok(if is_kept { Disposal::SetAside(TruncationCause::Replacement) } else { Disposal::Delete })
+        }
+        Removal::BehindBackup { start } => {
+            still(*standing == Standing::Restoring)?;
+            not_negative(start)?;
+            Ok(Disposal::SetAside(TruncationCause::Replacement))
         }
         Removal::Resync(ref copy) => {
             still(is_follower)?;

@@ -197,7 +197,7 @@ impl ReplicaManager {
     }
 }
 
-/// Finds the segments for which another replica has records, and notes which records nobody has.
+/// Finds the segments for which another replica or the bucket has records, and notes which records nobody has.
 async fn survey(
     partition: &Arc<Partition>,
     segments: &[DamagedSegment],
@@ -216,6 +216,10 @@ async fn survey(
                     Supply::Records(_) => {
                         diagnosis.obstacle =
                             Some("no leader has confirmed yet that the records are committed".to_owned());
+                        continue 'segments;
+                    }
+                    Supply::Unknown(reason) => {
+                        diagnosis.obstacle = Some(format!("the bucket may have the records: {reason}"));
                         continue 'segments;
                     }
                     Supply::Unfit(end) => {
@@ -298,6 +302,7 @@ impl Patient {
             }
             match self.sources.supply(&committed).await {
                 Supply::Unfit(end) | Supply::Nothing { end, .. } => repair.leave_out(end),
+                Supply::Unknown(_) => repair.leave_out(committed.end),
                 Supply::Records(records) => {
                     pace(limit, records.len() as u64).await;
                     repair = self.on_disk(move |_| Ok(repair.add(&records, &committed).map(|()| repair)?)).await?;

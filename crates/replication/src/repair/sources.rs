@@ -1,22 +1,25 @@
-//! Asks the other replicas of a partition for records that this one lacks, and answers such requests.
+//! Asks the other replicas of a partition and its bucket for records that this one lacks, and answers such requests.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{IntactRecords, batch_headers};
+use dohle_log::{IntactRecords, ReadError, RemoteError, batch_headers};
 use dohle_model::{BrokerId, Offset};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FetchRepairRequest, FetchRepairResponse};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
+use super::checking::on_disk;
 use crate::partition::{Partition, PartitionError};
 use crate::peers::Peers;
 
 /// The size of the records in a response, unless one batch is larger.
 const RESPONSE_BYTES: usize = 1024 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two looks for a download from the bucket.
+const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
 
 /// Asks one replica for the records with these offsets. `None` if it cannot tell.
 pub(crate) async fn ask(
@@ -42,6 +45,8 @@ pub(super) enum Supply {
     /// A replica has batches up to this offset that do not fit. Either it has diverged, and will truncate them, or this
     /// log has wrong leader epochs. They do not count as lost.
     Unfit(Offset),
+    /// No replica has the records, and the bucket cannot tell, for this reason.
+    Unknown(String),
     /// None of those that answer has the records before `end`.
     Nothing {
         end: Offset,
@@ -79,7 +84,7 @@ impl Sources {
         answers
     }
 
-    /// Asks one replica after the other for the first records of a hole.
+    /// Asks one replica after the other for the first records of a hole, and then the bucket.
     pub(super) async fn supply(&mut self, hole: &Range<Offset>) -> Supply {
         let mut end = hole.end;
         let mut is_accepted = false;
@@ -97,11 +102,35 @@ impl Sources {
             is_accepted |= answer.is_accepted;
             gap_count += usize::from(answer.is_gap);
         }
+        match self.ask_bucket(hole.start).await {
+            Ok(records) if self.partition.reader().fitting_end(&records, hole) > hole.start => {
+                return Supply::Records(records);
+            }
+            Ok(_) => {}
+            Err(error) => return Supply::Unknown(error.to_string()),
+        }
         if has_unfit {
             return Supply::Unfit(end);
         }
         let is_gap = gap_count > 0 && gap_count == self.answering.len() && self.absent.is_empty();
         Supply::Nothing { end, is_accepted: is_accepted || is_gap }
+    }
+
+    /// Returns no bytes if the topic is not tiered, or the record was never uploaded.
+    async fn ask_bucket(&self, offset: Offset) -> Result<Bytes, ReadError> {
+        if !self.partition.reader().was_tiered() {
+            return Ok(Bytes::new());
+        }
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        loop {
+            let read = move |partition: &Partition| partition.reader().read_uploaded(offset, RESPONSE_BYTES);
+            match on_disk(&self.partition, read).await {
+                Some(Err(ReadError::Remote(RemoteError::Downloading))) if Instant::now() < deadline => {}
+                Some(answer) => return answer,
+                None => return Err(RemoteError::Unavailable("the replica is offline".into()).into()),
+            }
+            sleep(DOWNLOAD_PAUSE).await;
+        }
     }
 
     async fn ask(&mut self, broker: BrokerId, offsets: Range<Offset>) -> Option<FetchRepairResponse> {

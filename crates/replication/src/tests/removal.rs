@@ -60,7 +60,7 @@ async fn forbidden_removal_fails_only_its_partition_and_keeps_the_files() {
         (leader().await, Removal::RemoteRetention { start: Offset(7) }),
         (follower().await, Removal::Divergence { end: Offset(-1) }),
         (follower().await, Removal::BehindLeader { start: Offset(9) }),
-        (follower().await, Removal::BehindBucket { state: &disordered, aborting_in: None }),
+        (follower().await, Removal::BehindBucket { state: &disordered }),
     ];
     for (fixture, removal) in cases {
         let (partition, reason) = (&fixture.partition, removal.reason());
@@ -103,7 +103,7 @@ async fn high_watermark_stays_within_the_log_after_each_removal() {
         (Removal::LeaderStart { start: Offset(8) }, 8),
         (Removal::NewLeaderStart { start: Offset(7) }, 7),
         (Removal::BehindLeader { start: Offset(15) }, 15),
-        (Removal::BehindBucket { state: &remote, aborting_in: None }, 20),
+        (Removal::BehindBucket { state: &remote }, 20),
     ];
     for (removal, expected) in cases {
         let (fixture, reason) = (follower().await, removal.reason());

@@ -40,7 +40,7 @@ pub async fn run(
         node.check_empty()?;
     }
     let source = find(options.from.as_deref(), open_bucket).await?;
-    let plan = Plan::read(&source, options.verify, out).await?;
+    let plan = Plan::read(&source, &config.topic_defaults, options.verify, out).await?;
     writeln!(out, "Cluster {} is in the folder {} of {}.", plan.cluster_id, plan.folder, source.bucket)?;
     report::show(&plan, config, brokers.len(), node.environment.clock.now_ms(), out)?;
     if !has_mode {
@@ -114,7 +114,8 @@ async fn run_join(
     }
     if let Some((_, directory)) = options.offsets_on.filter(|(broker, _)| *broker == own) {
         ensure!(config.roles.broker, "node {own} was named in --brokers, but is no broker");
-        let plan = Plan::read(&find(options.from.as_deref(), open_bucket).await?, false, out).await?;
+        let source = find(options.from.as_deref(), open_bucket).await?;
+        let plan = Plan::read(&source, &config.topic_defaults, false, out).await?;
         plan.check_damage(options.accept_damage)?;
         join(node, cluster_id, Some((&plan, directory)))?;
         writeln!(out, "Restored the committed offsets.")?;

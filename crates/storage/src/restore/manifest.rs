@@ -65,6 +65,7 @@ pub async fn rebuild_manifest(
 ) -> anyhow::Result<()> {
     let source = find(options.from.as_deref(), open_bucket).await?;
     let topic_id = topic_id(&source, &options.topic).await?;
+    refuse_backup(&source, topic_id).await?;
     let generation = source.store().owner().await?.0;
     let claim = BucketClaim { folder: source.folder.clone(), generation, is_read_only: false };
     let store = Store::new(Arc::clone(&source.bucket), claim);
@@ -117,6 +118,18 @@ pub async fn rebuild_manifest(
     let written = remote.write_manifest(&mut manifest, present.as_ref().map(|object| &object.version)).await;
     written.context("cannot write the manifest; repeat the command")?;
     Ok(writeln!(terminal.out, "Wrote the manifest. A running leader takes it over by itself.")?)
+}
+
+/// The segments of two backups might fit together by their offsets, and still lack tombstones.
+async fn refuse_backup(source: &Source, topic_id: TopicId) -> anyhow::Result<()> {
+    let Ok((.., image)) = source.metadata().await else { return Ok(()) };
+    let policy = image.topic_by_id(topic_id).and_then(|topic| image.topic_override(&topic.name, "cleanup.policy"));
+    anyhow::ensure!(
+        !policy.is_some_and(|policy| policy.contains("compact")),
+        "the topic is compacted, and a rebuilt manifest might bring back deleted keys. If its leader runs, delete the \
+         manifest, so that it makes a new backup"
+    );
+    Ok(())
 }
 
 async fn topic_id(source: &Source, topic: &str) -> anyhow::Result<TopicId> {

@@ -1,17 +1,18 @@
 //! Reads what a bucket has of a cluster, and decides where partitions and groups continue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use anyhow::{Context, bail};
+use dohle_config::TopicConfig;
 use dohle_group_coordinator::SavedOffsets;
 use dohle_metadata::dohle_state::PartitionKey;
 use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{Offset, PartitionIndex, TopicId};
 use dohle_protocol::mirrors::{Truncation, Truncations};
-use dohle_tiering::backup::{Backup, PartitionSurvey, Subject};
-use dohle_tiering::{Store, TieringError};
+use dohle_tiering::backup::{Backup, PartitionSurvey, Subject, SurveyOptions};
+use dohle_tiering::{Store, Tail, TieringError};
 
 use super::{OFFSETS_TOPIC, Source, with_progress};
 
@@ -25,6 +26,8 @@ pub struct Plan {
     pub(super) generation: u32,
     pub(super) metadata: Backup,
     pub(super) image: Image,
+    /// The topics of applications that are compacted in the new cluster.
+    pub(super) compacted: BTreeSet<TopicId>,
     /// All partitions with a folder, even if the metadata lacks them.
     pub(super) partitions: BTreeMap<PartitionKey, PartitionSurvey>,
     /// For each partition of `__consumer_offsets`, the time of its backup and the offsets as they are restored.
@@ -35,32 +38,84 @@ pub struct Plan {
     pub(super) damage: Vec<String>,
 }
 
+/// The tails of all partitions, without their batches.
+#[derive(Default)]
+struct StoredTails {
+    by_partition: BTreeMap<PartitionKey, Vec<Tail>>,
+    damage: Vec<String>,
+}
+
+impl StoredTails {
+    async fn read(store: &Store, out: &mut dyn Write) -> anyhow::Result<Self> {
+        let read = |key: String| async move {
+            let without_batches = |tail| Tail { batches: Default::default(), ..tail };
+            match store.tails(&key).await {
+                Err(TieringError::Bucket(error)) => Err(error),
+                found => Ok(found.map(|tails| Vec::from_iter(tails.into_iter().map(without_batches)))),
+            }
+        };
+        let mut stored = Self::default();
+        let reads = store.tail_keys().await?.into_iter().map(read);
+        for found in with_progress("Reading the newest records", reads, out).await? {
+            match found {
+                Ok(tails) => {
+                    tails.into_iter().for_each(|it| stored.by_partition.entry(it.partition).or_default().push(it))
+                }
+                Err(error) => stored.damage.push(format!("quiet partitions may lose their newest records: {error}")),
+            }
+        }
+        Ok(stored)
+    }
+}
+
+/// `defaults` are those in the file of a new broker, which the defaults in the metadata override.
+fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
+    let mut overrides = image.topic_overrides(&topic.name);
+    if let Some(policy) = image.broker_overrides(None).remove("log.cleanup.policy") {
+        overrides.entry("cleanup.policy".to_owned()).or_insert(policy);
+    }
+    let config = TopicConfig::resolve(defaults, &overrides);
+    config.cleanup_policy.compact && !is_tiered(image, &topic.name) && !topic.name.is_internal()
+}
+
 impl Plan {
-    /// Only reads. With `reads_all`, it also downloads and verifies all records.
+    /// Only reads. `defaults` are those of the new brokers. With `reads_all`, it also downloads and verifies all records.
     ///
     /// # Errors
     /// If the bucket fails, or has no usable backup of the metadata.
-    pub async fn read(source: &Source, reads_all: bool, out: &mut dyn Write) -> anyhow::Result<Self> {
+    pub async fn read(
+        source: &Source,
+        defaults: &TopicConfig,
+        reads_all: bool,
+        out: &mut dyn Write,
+    ) -> anyhow::Result<Self> {
         let (metadata, cluster_id, image) =
             source.metadata().await.context("cannot read the backup of the metadata")?;
         let store = &source.store();
-        let survey = |key: PartitionKey| async move {
-            store.partition(key.0, key.1).survey(reads_all).await.map(|survey| (key, survey))
+        let tails = StoredTails::read(store, out).await?;
+        let compacted = image.topics().filter(|topic| is_compacted(&image, topic, defaults));
+        let compacted: BTreeSet<TopicId> = compacted.map(|topic| topic.id).collect();
+        let survey = |key: PartitionKey| {
+            let tails = tails.by_partition.get(&key).map_or(&[][..], Vec::as_slice);
+            let options = SurveyOptions { reads_all, is_backup: compacted.contains(&key.0), tails };
+            async move { store.partition(key.0, key.1).survey(options).await.map(|survey| (key, survey)) }
         };
         let surveys = source.partitions(out).await?.into_iter().map(survey);
+        let partitions = with_progress("Checking partitions", surveys, out).await?.into_iter().collect();
         let mut plan = Self {
             folder: source.folder.clone(),
             cluster_id,
             generation: store.owner().await?.0.max(metadata.generation),
             metadata,
             image,
-            partitions: with_progress("Checking partitions", surveys, out).await?.into_iter().collect(),
+            compacted,
+            partitions,
             offsets: BTreeMap::new(),
             lowered_offsets: 0,
             damage: Vec::new(),
         };
-        let tiered = plan.image.topics().filter_map(|topic| plan.tiered_topic(topic.id));
-        plan.damage = tiered.flat_map(|topic| plan.damage_of(topic)).collect();
+        let restored = plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id));
+        plan.damage = restored.flat_map(|topic| plan.damage_of(topic)).chain(tails.damage).collect();
         plan.read_offsets(store, out).await?;
         Ok(plan)
     }
@@ -85,7 +140,7 @@ impl Plan {
 
     /// Whether the end of a partition is unknown.
     fn awaits_manifest(&self, topic: TopicId, index: PartitionIndex) -> bool {
-        let survey = self.tiered_topic(topic).and(self.partitions.get(&(topic, index)));
+        let survey = self.restored_topic(topic).and(self.partitions.get(&(topic, index)));
         survey.is_some_and(|it| !it.has_manifest && !it.damage.is_empty())
     }
 
@@ -137,8 +192,12 @@ impl Plan {
         !saved.partitions.is_empty()
     }
 
-    pub(super) fn tiered_topic(&self, id: TopicId) -> Option<&TopicImage> {
-        Some(self.image.topic_by_id(id).filter(|topic| is_tiered(&self.image, &topic.name))?)
+    /// A topic whose records come back: it is tiered, or has a backup.
+    pub(super) fn restored_topic(&self, id: TopicId) -> Option<&TopicImage> {
+        let mut stored = self.partitions.range((id, PartitionIndex(0))..(id, PartitionIndex(i32::MAX)));
+        let has_backup =
+            self.compacted.contains(&id) && stored.any(|(_, it)| !it.offsets.is_empty() || !it.damage.is_empty());
+        Some(self.image.topic_by_id(id).filter(|topic| has_backup || is_tiered(&self.image, &topic.name))?)
     }
 
     /// Includes the partitions that were added after the backup of the metadata, as far as the bucket has them.
@@ -151,7 +210,7 @@ impl Plan {
     /// The offset after the restored records of a partition. It is 0 for one that comes back empty.
     #[must_use]
     pub fn end_of(&self, topic: TopicId, index: PartitionIndex) -> Offset {
-        self.tiered_topic(topic).and(self.partitions.get(&(topic, index))).map_or(Offset(0), |it| it.offsets.end)
+        self.restored_topic(topic).and(self.partitions.get(&(topic, index))).map_or(Offset(0), |it| it.offsets.end)
     }
 
     pub(super) fn check_damage(&self, is_accepted: bool) -> anyhow::Result<()> {

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use chrono::DateTime;
-use dohle_config::{ServerConfig, TopicConfig};
+use dohle_config::ServerConfig;
+use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::PartitionIndex;
 use dohle_model::readable::{rounded_time, size};
@@ -61,13 +62,13 @@ pub(super) fn show(
         None => writeln!(out, "There are no committed offsets.")?,
     }
     show_partitions(plan, out)?;
-    section(out, "Not restored", &losses(plan, config))?;
+    section(out, "Not restored", &losses(plan))?;
     section(out, "In the new cluster", &changes(plan, config, brokers))?;
     section(out, "Missing or damaged", &plan.damage)
 }
 
 pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
-    let tiered: Vec<&TopicImage> = plan.image.topics().filter_map(|topic| plan.tiered_topic(topic.id)).collect();
+    let tiered: Vec<&TopicImage> = plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id)).collect();
     let Some(width) = tiered.iter().map(|topic| topic.name.as_str().len().max(5)).max() else {
         return writeln!(out, "No topic is tiered, so the bucket has no records to restore.");
     };
@@ -83,17 +84,16 @@ pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()
     writeln!(out)
 }
 
-fn losses(plan: &Plan, config: &ServerConfig) -> Vec<String> {
-    let is_local = |it: &TopicImage| plan.tiered_topic(it.id).is_none() && !INTERNAL_TOPICS.contains(&it.name.as_str());
-    let is_compacted = |it: &TopicImage| {
-        TopicConfig::resolve(&config.topic_defaults, &plan.image.topic_overrides(&it.name)).cleanup_policy.compact
-    };
+fn losses(plan: &Plan) -> Vec<String> {
+    let is_local =
+        |it: &TopicImage| plan.restored_topic(it.id).is_none() && !INTERNAL_TOPICS.contains(&it.name.as_str());
+    let is_compacted = |it: &TopicImage| plan.compacted.contains(&it.id);
     let mut lines = Vec::new();
     lines.extend(topics(plan, "Compacted topics come back empty", |it| is_local(it) && is_compacted(it)));
     lines.extend(topics(plan, "Topics without tiering come back empty", |it| is_local(it) && !is_compacted(it)));
     let (deleted, mut unknown) = (BTreeSet::from_iter(plan.image.deleted_remote_topics()), BTreeMap::<_, u64>::new());
     for ((id, _), survey) in &plan.partitions {
-        if plan.tiered_topic(*id).is_none() && !deleted.contains(id) && survey.size_bytes > 0 {
+        if plan.restored_topic(*id).is_none() && !deleted.contains(id) && survey.size_bytes > 0 {
             *unknown.entry(id).or_default() += survey.size_bytes;
         }
     }
@@ -109,11 +109,20 @@ fn losses(plan: &Plan, config: &ServerConfig) -> Vec<String> {
 fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
     let (image, mut lines) = (&plan.image, Vec::new());
     for ((id, index), survey) in &plan.partitions {
-        if let Some((topic, start)) = plan.tiered_topic(*id).zip(survey.open_transaction)
+        if let Some((topic, start)) = plan.restored_topic(*id).zip(survey.open_transaction)
             && !image.mirrors().topic(*id).is_some_and(|mirrored| mirrored.state.follows_source())
         {
             lines.push(format!("{}-{index}: open transactions are aborted; the first begins at {start}.", topic.name));
         }
+    }
+    let has_backup = |topic: &TopicImage| plan.compacted.contains(&topic.id) && plan.restored_topic(topic.id).is_some();
+    if let Some(line) = topics(plan, "Compacted topics are downloaded from their backups", has_backup) {
+        lines.push(line);
+        lines.push(
+            "Partitions and committed offsets are not of one instant, so an application with state may count records \
+             twice or never. Reset it if it has to be exact."
+                .to_owned(),
+        );
     }
     if plan.lowered_offsets > 0 {
         lines.push(format!("Committed offsets that move back to the end of their partition: {}", plan.lowered_offsets));
@@ -127,7 +136,7 @@ fn changes(plan: &Plan, config: &ServerConfig, brokers: usize) -> Vec<String> {
         is_cut(topic) && usize::try_from(least).is_ok_and(|least| least > brokers)
     }));
     lines.extend(topics(plan, "The default retention of the new brokers applies to", |topic| {
-        plan.tiered_topic(topic.id).is_some() && image.topic_override(&topic.name, "retention.ms").is_none()
+        is_tiered(image, &topic.name) && image.topic_override(&topic.name, "retention.ms").is_none()
     }));
     lines.extend(image.mirrors().all().filter(|it| it.state.follows_source()).map(|it| paused_mirror(&it.name)));
     lines.extend(unenforced_acls(image, config).map(str::to_owned));

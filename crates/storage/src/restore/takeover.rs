@@ -4,6 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use dohle_bucket::BucketError;
+use dohle_config::TopicConfig;
 use dohle_metadata::BucketClaim;
 use dohle_protocol::Writer;
 use dohle_tiering::backup::{Backup, BackupWriter, Subject};
@@ -17,6 +18,7 @@ const CONFLICTS_MAX: usize = 5;
 /// Fences the former cluster, and returns what it has left.
 pub(super) async fn take_over(
     source: &Source,
+    defaults: &TopicConfig,
     request: &Request,
     out: &mut dyn Write,
 ) -> anyhow::Result<(BucketClaim, Plan)> {
@@ -41,7 +43,7 @@ pub(super) async fn take_over(
     let fences = Vec::from_iter(subjects.map(|it| despite_conflicts(async move || Backup::fence(store, it).await)));
     with_progress("Fencing backups", fences.into_iter(), out).await?;
 
-    let (plan, generation) = (Plan::read(source, false, out).await?, store.claim().generation);
+    let (plan, generation) = (Plan::read(source, defaults, false, out).await?, store.claim().generation);
     request.check(&plan)?;
     // These are the lowered offsets. The former ones would skip the new cluster's records in a later restore.
     let offsets = plan.offsets.iter().map(|(index, (taken_at_ms, saved))| {

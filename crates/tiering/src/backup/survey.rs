@@ -7,8 +7,9 @@ use dohle_model::{LeaderEpoch, Offset};
 
 use crate::encoding::checksum;
 use crate::error::TieringError;
-use crate::manifest::RemoteSegment;
+use crate::manifest::{Manifest, RemoteSegment};
 use crate::store::RemotePartition;
+use crate::tails::{LogEnd, Tail, continuation};
 
 /// What the bucket has of a partition.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +18,7 @@ pub struct PartitionSurvey {
     pub has_manifest: bool,
     /// From the log start offset to the offset at which a restored log continues.
     pub offsets: Range<Offset>,
-    /// The latest epoch that the manifest knows.
+    /// The latest epoch in which its objects were written.
     pub leader_epoch: LeaderEpoch,
     /// The time of the newest record in milliseconds since 1970, if there are any.
     pub newest_ms: Option<i64>,
@@ -29,6 +30,37 @@ pub struct PartitionSurvey {
     pub damage: Vec<TieringError>,
 }
 
+impl PartitionSurvey {
+    /// Adds the tails that continue its records.
+    fn add_tails(&mut self, manifest: &Manifest, tails: &[Tail]) {
+        let end = LogEnd::of(self.offsets.end, &manifest.epochs);
+        for tail in continuation(tails, end) {
+            self.leader_epoch = self.leader_epoch.max(tail.leader_epoch);
+            self.offsets.end = tail.offsets.end;
+            self.size_bytes += tail.size_bytes;
+            self.newest_ms = self.newest_ms.max(Some(tail.newest_ms).filter(|ms| *ms >= 0));
+            self.open_transaction = Some(tail.last_stable_offset).filter(|stable| *stable < tail.offsets.end);
+        }
+        // One leader leaves no gap between its tails.
+        let own = tails.iter().filter(|tail| tail.leader_epoch == manifest.leader_epoch);
+        let later_start = own.map(|tail| tail.offsets.start).filter(|start| *start > self.offsets.end).min();
+        if let Some(start) = later_start.filter(|_| self.damage.is_empty()) {
+            self.damage.push(TieringError::TailsMissing(self.offsets.end, start.plus(-1)));
+        }
+    }
+}
+
+/// How a partition is surveyed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SurveyOptions<'a> {
+    /// Whether all records are downloaded and verified.
+    pub reads_all: bool,
+    /// Whether it is the backup of a compacted log, which ends at the first damage.
+    pub is_backup: bool,
+    /// Its tails. They have to be read before the manifest, which may make them obsolete.
+    pub tails: &'a [Tail],
+}
+
 /// Tells damage, which is a finding, from a failure of the bucket.
 fn finding<T>(result: Result<T, TieringError>) -> Result<Result<T, TieringError>, TieringError> {
     match result {
@@ -38,12 +70,12 @@ fn finding<T>(result: Result<T, TieringError>) -> Result<Result<T, TieringError>
 }
 
 impl RemotePartition {
-    /// Checks that each segment has its folder, and that a log can continue after the last one. With `reads_all`, it
-    /// downloads and verifies all records.
+    /// Checks that each segment has its folder, and that a log can continue after the last one.
     ///
     /// # Errors
     /// If the bucket fails. Damage is part of the result.
-    pub async fn survey(&self, reads_all: bool) -> Result<PartitionSurvey, TieringError> {
+    pub async fn survey(&self, options: SurveyOptions<'_>) -> Result<PartitionSurvey, TieringError> {
+        let SurveyOptions { reads_all, is_backup, tails } = options;
         let manifest = match finding(self.manifest().await)? {
             Ok(Some((manifest, _))) => manifest,
             Ok(None) if self.stored_segments().await?.is_empty() => return Ok(PartitionSurvey::default()),
@@ -52,9 +84,12 @@ impl RemotePartition {
                 return Ok(PartitionSurvey { damage: vec![error], ..PartitionSurvey::default() });
             }
         };
-        let (end, snapshot_damage) = match finding(self.restorable_state(&manifest).await)? {
-            Ok((state, damage)) => (state.offset, damage),
-            Err(damage) => (manifest.restorable_end(), Some(damage)),
+        // The producers of a backup follow from its batches.
+        let state = if is_backup { None } else { Some(finding(self.restorable_state(&manifest).await)?) };
+        let (end, snapshot_damage) = match state {
+            None => (manifest.offsets.end, None),
+            Some(Ok((state, damage))) => (state.offset, damage),
+            Some(Err(damage)) => (manifest.restorable_end(), Some(damage)),
         };
         let offsets = manifest.offsets.start..end;
         let mut survey = PartitionSurvey {
@@ -68,7 +103,7 @@ impl RemotePartition {
             let segment = match segment {
                 Ok(segment) => segment,
                 Err(gap) => {
-                    damage.push((gap.end, TieringError::Gap(gap.start, gap.end.plus(-1))));
+                    damage.push((gap.clone(), TieringError::Gap(gap.start, gap.end.plus(-1))));
                     continue;
                 }
             };
@@ -78,15 +113,22 @@ impl RemotePartition {
             if reads_all || is_last || !stored.contains(&segment.id) {
                 match finding(self.check_segment(segment, reads_all).await)? {
                     Ok(stable) => survey.open_transaction = Some(stable).filter(|it| is_last && *it < offsets.end),
-                    Err(error) => damage.push((segment.offsets.end, error)),
+                    Err(error) => damage.push((segment.offsets.clone(), error)),
                 }
             }
         }
-        damage.extend(snapshot_damage.map(|error| (manifest.restorable_end(), error)));
+        damage.extend(snapshot_damage.map(|error| (end..manifest.restorable_end(), error)));
         // The retention of a running cluster may have deleted segments meanwhile.
         if !damage.is_empty() {
             let start = self.manifest().await?.map_or(offsets.start, |(manifest, _)| manifest.offsets.start);
-            survey.damage = damage.into_iter().filter(|(end, _)| *end > start).map(|(_, error)| error).collect();
+            damage.retain(|(damaged, _)| damaged.end > start);
+        }
+        if let Some((damaged, _)) = damage.first().filter(|_| is_backup) {
+            survey.offsets.end = damaged.start.max(offsets.start);
+        }
+        survey.damage = damage.into_iter().map(|(_, error)| error).collect();
+        if !is_backup || !manifest.segments.is_empty() {
+            survey.add_tails(&manifest, tails);
         }
         Ok(survey)
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 
-use super::{Epochs, Manifest, RemoteSegment, SegmentId, UnlistedSegment};
+use super::{Manifest, RemoteSegment, SegmentId, UnlistedSegment};
 use crate::encoding::{Decoder, Encoder, seal, unseal};
 
 /// What the previous segment has in common with the next one.
@@ -40,14 +40,6 @@ impl Previous {
     }
 }
 
-fn encode_epochs(out: &mut Encoder, epochs: &Epochs) {
-    out.list(epochs, |out, (epoch, start)| out.numbers([epoch.0.into(), start.0]));
-}
-
-fn decode_epochs(from: &mut Decoder<'_>) -> Option<Epochs> {
-    from.list(|from| Some((LeaderEpoch(from.number()?), Offset(from.number()?))))
-}
-
 fn decode_unlisted(from: &mut Decoder<'_>) -> Option<UnlistedSegment> {
     let base_offset = Offset(from.number()?);
     let id = SegmentId { base_offset, leader_epoch: LeaderEpoch(from.number()?), attempt: from.number()? };
@@ -66,12 +58,12 @@ impl Manifest {
         let (mut out, mut previous) = (Encoder::default(), Previous::default());
         let Self { generation, leader_epoch, write_count, offsets, .. } = self;
         out.numbers([(*generation).into(), leader_epoch.0.into(), *write_count, offsets.start.0, offsets.end.0]);
-        encode_epochs(&mut out, &Vec::from_iter(self.cleared.clone()));
-        encode_epochs(&mut out, &self.epochs);
+        out.epochs(&Vec::from_iter(self.cleared.clone()));
+        out.epochs(&self.epochs);
         out.list(&self.segments, |out, segment| previous.encode(out, segment));
         out.list(&self.set_aside, |out, (segment, epochs)| {
             previous.encode(out, segment);
-            encode_epochs(out, epochs);
+            out.epochs(epochs);
         });
         if self.unlisted.is_empty() {
             return seal(Self::KIND, &out.0);
@@ -99,10 +91,10 @@ impl Manifest {
             leader_epoch: LeaderEpoch(from.number()?),
             write_count: from.number()?,
             offsets: Offset(from.number()?)..Offset(from.number()?),
-            cleared: decode_epochs(&mut from)?.into_iter().collect(),
-            epochs: decode_epochs(&mut from)?,
+            cleared: from.epochs()?.into_iter().collect(),
+            epochs: from.epochs()?,
             segments: from.list(|from| previous.decode(from))?,
-            set_aside: from.list(|from| Some((previous.decode(from)?, decode_epochs(from)?)))?,
+            set_aside: from.list(|from| Some((previous.decode(from)?, from.epochs()?)))?,
             unlisted: if has_unlisted { from.list(decode_unlisted)? } else { Vec::new() },
         };
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)

@@ -174,7 +174,7 @@ impl ReplicaTask {
         let has_gap = leadership.summary()?.gap.is_some();
         drop((manifest, permit, deletions));
 
-        let (epoch, since_ms) = (leadership.epoch(), self.timestamp_ms());
+        let (epoch, since_ms) = (leadership.epoch(), self.replica.services.timestamp_ms());
         let garbage = &mut leadership.garbage;
         let known_count = garbage.segments.len();
         for id in stored.into_iter().filter(|id| !has_gap && id.leader_epoch <= epoch && !listed.contains(id)) {

@@ -3,24 +3,21 @@
 //! A segment is uploaded before it is listed, and unlisted before it is deleted. A write of the manifest that has
 //! failed may still be applied, so nothing is deleted until a later one has succeeded.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
 use dohle_bucket::{BucketError, Version};
+use dohle_log::{LogCut, SegmentPart};
 use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::Partition;
-use tokio::time::Instant;
+use dohle_replication::{Partition, Removal};
 
+use super::backing_up::NewBackup;
 use super::garbage::Garbage;
-use super::{Backlog, ReplicaTask, local_removal, wants_uploads};
+use super::scheduling::UnreadableSegment;
+use super::{Backlog, ReplicaTask, wants_uploads};
 use crate::error::TieringError;
 use crate::manifest::{LocalLog, Manifest, Retention, SegmentId};
 use crate::removal::{ManifestChange, change_manifest};
+use crate::services::Duty;
 use crate::status::{RemoteCount, RemoteSummary};
 use crate::store::RemotePartition;
-
-/// Each attempt with a damaged segment uploads its first part in vain.
-const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
 
 /// The manifest that a leader has written last.
 struct Claim {
@@ -28,27 +25,37 @@ struct Claim {
     summary: RemoteSummary,
 }
 
-/// An upload that could not read its segment.
-struct UnreadableSegment {
-    offset: Offset,
-    at: Instant,
-    error: TieringError,
-}
-
-/// What a task knows within one leader epoch.
+/// What a task knows within one leader epoch and one duty.
 pub(super) struct Leadership {
     epoch: LeaderEpoch,
+    pub(super) duty: Duty,
     /// `None` at first, and after a write has failed.
     claim: Option<Claim>,
-    /// Whether tiering is off, and the manifest was found without segments.
-    is_emptied: bool,
+    /// Whether uploads are off, and the manifest was found without segments.
+    pub(super) is_emptied: bool,
     pub(super) garbage: Garbage,
-    unreadable: Option<UnreadableSegment>,
+    pub(super) unreadable: Option<UnreadableSegment>,
+    /// Where the next upload from the active segment ends.
+    pub(super) cut: Option<LogCut>,
+    pub(super) new_backup: NewBackup,
 }
 
 impl Leadership {
-    pub(super) fn new(epoch: LeaderEpoch) -> Self {
-        Self { epoch, claim: None, is_emptied: false, garbage: Garbage::new(), unreadable: None }
+    pub(super) fn new(epoch: LeaderEpoch, duty: Duty) -> Self {
+        Self {
+            epoch,
+            duty,
+            claim: None,
+            is_emptied: false,
+            garbage: Garbage::new(),
+            unreadable: None,
+            cut: None,
+            new_backup: NewBackup::Unneeded,
+        }
+    }
+
+    pub(super) fn has_claim(&self) -> bool {
+        self.claim.is_some()
     }
 
     pub(super) fn epoch(&self) -> LeaderEpoch {
@@ -82,10 +89,6 @@ async fn find_later_upload(
 
 impl ReplicaTask {
     pub(super) async fn lead(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
-        self.note_log_end();
-        if !self.replica.services.is_checked.load(Ordering::Acquire) {
-            return Err(TieringError::NotReady);
-        }
         if self.partition.config().remote_storage_enable {
             leadership.is_emptied = false;
         }
@@ -100,9 +103,7 @@ impl ReplicaTask {
         // None of these steps holds up the others if it fails.
         let expired_end = self.locally_expired_end().await;
         let uploaded = self.upload_next(leadership).await;
-        if let Ok(expired_end) = expired_end
-            && (expired_end.is_some() || !self.partition.lost_segment_ends().is_empty())
-        {
+        if let Ok(Some(expired_end)) = expired_end {
             self.delete_uploaded(leadership, expired_end).await?;
         }
         let deleted = self.delete_garbage(leadership).await;
@@ -115,26 +116,21 @@ impl ReplicaTask {
         Ok(backlog)
     }
 
-    /// Removes the local segments that the manifest lists, if they are before `expired_end` or have lost records.
-    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Option<Offset>) -> Result<(), TieringError> {
+    /// Removes the local segments before `expired_end` that the manifest lists.
+    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Offset) -> Result<(), TieringError> {
         // After a write has failed, nobody knows what the manifest lists.
         let Some(claim) = &leadership.claim else { return Ok(()) };
-        let uploaded_end = claim.summary.offsets.end;
+        let end = claim.summary.offsets.end.min(expired_end);
         let epoch = leadership.epoch;
         self.remove_records(move |partition| {
             let is_current = partition.leader_epoch() == Some(epoch);
-            local_removal(partition, uploaded_end, expired_end).filter(|_| is_current)
+            is_current.then(|| Removal::Upload { end: end.min(partition.high_watermark()) })
         })
         .await
     }
 
-    fn note_log_end(&self) {
-        let now_ms = self.now_ms();
-        self.replica.progress.lock().note_log_end(self.partition.reader().log_end_offset(), now_ms);
-    }
-
     /// The log of this leadership. A follower may have truncated it.
-    fn local_log(&self, leadership: &Leadership) -> Result<LocalLog, TieringError> {
+    pub(super) fn local_log(&self, leadership: &Leadership) -> Result<LocalLog, TieringError> {
         let log = LocalLog::of(self.partition.reader());
         self.partition.check_leadership(Some(leadership.epoch))?;
         Ok(log)
@@ -155,16 +151,10 @@ impl ReplicaTask {
             leadership.is_emptied = true;
             return Ok(());
         }
-        if manifest.generation > remote.store.claim().generation {
-            return Err(TieringError::TakenOver);
-        }
-        if manifest.leader_epoch > leadership.epoch {
-            return Err(TieringError::LaterLeader(manifest.leader_epoch));
-        }
+        self.begin_claim(leadership, &manifest)?;
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
-        leadership.garbage.inherit(&manifest);
         let former_end = manifest.offsets.end;
         let newest_ms = manifest.newest_before(&log);
         self.write(leadership, manifest, version, ManifestChange::Claim(leadership.epoch), &log).await?;
@@ -180,6 +170,23 @@ impl ReplicaTask {
         if let Some(newest_ms) = newest_ms.filter(|_| self.partition.reader().lacks_newest_remote()) {
             let note = move |it: &Partition| it.change_log(|it| it.note_newest_remote(log.local_base, newest_ms));
             self.on_disk(note).await?;
+        }
+        Ok(())
+    }
+
+    /// Refuses the manifest of a later writer, and otherwise takes over what its writer has left to do.
+    pub(super) fn begin_claim(&self, leadership: &mut Leadership, manifest: &Manifest) -> Result<(), TieringError> {
+        if manifest.generation > self.replica.remote()?.store.claim().generation {
+            return Err(TieringError::TakenOver);
+        }
+        if manifest.leader_epoch > leadership.epoch {
+            return Err(TieringError::LaterLeader(manifest.leader_epoch));
+        }
+        leadership.garbage.inherit(manifest);
+        // An operator may have put back a manifest that the tails do not continue.
+        let mut progress = self.replica.progress.lock();
+        if progress.remote.as_ref().is_some_and(|known| manifest.offsets.end < known.offsets.end) {
+            progress.forget_tails();
         }
         Ok(())
     }
@@ -205,7 +212,7 @@ impl ReplicaTask {
         self.write(leadership, manifest, Some(version), change, &log).await
     }
 
-    async fn write(
+    pub(super) async fn write(
         &self,
         leadership: &mut Leadership,
         mut manifest: Manifest,
@@ -214,7 +221,7 @@ impl ReplicaTask {
         log: &LocalLog,
     ) -> Result<(), TieringError> {
         let unlisted = change_manifest(&mut manifest, change, log)?;
-        let garbage = leadership.garbage.after(&manifest, &unlisted.segments, self.timestamp_ms());
+        let garbage = leadership.garbage.after(&manifest, &unlisted.segments, self.replica.services.timestamp_ms());
         manifest.unlisted = if self.replica.services.guards_bucket() { garbage.clone() } else { Vec::new() };
         leadership.claim = None;
         let written = self.replica.remote()?.write_manifest(&mut manifest, former.as_ref()).await;
@@ -224,7 +231,7 @@ impl ReplicaTask {
         let summary = manifest.summary();
         leadership.claim = Some(Claim { version: version.clone(), summary: summary.clone() });
         self.replica.publish(manifest, version);
-        self.replica.progress.lock().remote = Some(summary);
+        self.replica.progress.lock().note_manifest(summary);
         Ok(())
     }
 
@@ -275,58 +282,28 @@ impl ReplicaTask {
     /// Uploads and lists one segment, if one is due. The next one may then be due, too.
     async fn upload_next(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
         let config = self.partition.config();
-        let reader = self.partition.reader();
-        let next = leadership.summary()?.offsets.end;
-        if !wants_uploads(&config) || next >= reader.log_end_offset() {
+        if !wants_uploads(&config) {
+            self.replica.progress.lock().may_share = false;
             return Ok(Backlog::None);
         }
-        if let Some(UnreadableSegment { offset, at, error }) = &leadership.unreadable
-            && *offset == next
-            && at.elapsed() < UNREADABLE_PAUSE
-        {
-            return Err(error.clone());
-        }
-        self.roll_if_old(next).await?;
-        let sealed = reader.sealed_segment(next).filter(|it| it.offsets.end <= self.partition.last_stable_offset());
-        let Some(sealed) = sealed else { return Ok(Backlog::None) };
-        let newest_ms = self.read(&sealed, |sealed| sealed.newest_ms()).await?;
-        let following_bytes = reader.local_tail(sealed.offsets.end).size_bytes;
+        let Some(part) = self.next_part(leadership, self.partition.last_stable_offset()).await? else {
+            return Ok(Backlog::None);
+        };
+        let newest_ms = self.read(&part, SegmentPart::newest_ms).await?;
+        let following_bytes = self.partition.reader().local_tail(part.offsets.end).size_bytes;
         if !config.is_remote_copy_due(self.now_ms().saturating_sub(newest_ms), following_bytes) {
             return Ok(Backlog::None);
         }
-        // A sole replica then has all remote records after a power cut, and need not ask the bucket.
-        if !sealed.is_durable() {
-            self.on_disk(|partition| Ok(partition.flush_log()))
-                .await?
-                .map_err(|it| TieringError::Local(it.to_string()))?;
-        }
-        let listed = match self.upload(&sealed, leadership.epoch, newest_ms).await {
-            Ok(segment) => self.change(leadership, ManifestChange::Upload(segment)).await,
-            Err(error) => Err(error),
-        };
-        self.replica.count_attempt(RemoteCount::CopyRequests, RemoteCount::CopyErrors, &listed);
-        if let Err(error) = &listed {
-            leadership.garbage.expect_unlisted_objects();
-            let unreadable = UnreadableSegment { offset: next, at: Instant::now(), error: error.clone() };
-            leadership.unreadable = matches!(error, TieringError::Local(_)).then_some(unreadable);
-        }
-        listed.map(|()| Backlog::More)
+        let uploaded = self.try_upload(leadership, &part).await?;
+        self.list(leadership, ManifestChange::Upload(uploaded.segment)).await?;
+        Ok(Backlog::More)
     }
 
-    /// Rolls the active segment once the record at `next` has waited there for half of the time that it may. The other
-    /// half is for its commit, the next round and the upload.
-    async fn roll_if_old(&self, next: Offset) -> Result<(), TieringError> {
-        let (reader, progress, now_ms) = (self.partition.reader(), &self.replica.progress, self.now_ms());
-        let age = || progress.lock().pending_age(reader.log_end_offset(), now_ms);
-        if age().is_none() {
-            let timestamp = self.on_disk(move |partition| Ok(partition.reader().timestamp_at(next))).await?;
-            progress.lock().note_inherited(next, timestamp);
-        }
-        let is_old = self.replica.services.config().copy_max_age.is_some_and(|max| age() >= Some(max / 2));
-        if is_old && !self.partition.config().delays_remote_copy() && reader.sealed_segment(next).is_none() {
-            self.note_log_end();
-            self.on_disk(move |partition| partition.change_log(|log| log.roll(now_ms))).await?;
-        }
-        Ok(())
+    /// Completes an upload.
+    pub(super) async fn list(&self, leadership: &mut Leadership, change: ManifestChange) -> Result<(), TieringError> {
+        self.change(leadership, change).await.inspect_err(|_| {
+            self.replica.count(RemoteCount::CopyErrors, 1);
+            leadership.garbage.expect_unlisted_objects();
+        })
     }
 }

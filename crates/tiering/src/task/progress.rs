@@ -8,9 +8,18 @@ use dohle_model::{LeaderEpoch, Offset};
 use crate::error::TieringError;
 use crate::reader::KnownData;
 use crate::status::RemoteSummary;
+use crate::tails::Tail;
 
 /// Beyond this, every other sample goes, and ages come out higher.
 const SAMPLES_MAX: usize = 64;
+
+/// The records behind the end of the manifest that this leader has uploaded as tails.
+#[derive(Clone, Copy, Debug)]
+struct UploadedTails {
+    end: Offset,
+    /// A time before which the oldest of them was not appended, in milliseconds since 1970.
+    since_ms: i64,
+}
 
 /// What the task of a replica shows to others.
 #[derive(Debug, Default)]
@@ -25,6 +34,13 @@ pub(crate) struct Progress {
     pub(crate) missing: Option<TieringError>,
     pub(crate) deletion_problem: Option<TieringError>,
     pub(crate) next_data: KnownData,
+    /// Whether its next records are left to the broker's upload of tails.
+    pub(crate) may_share: bool,
+    /// Whether that upload has found these records unreadable, or with a gap.
+    pub(super) has_unfit_tail: bool,
+    tails: Option<UploadedTails>,
+    /// The offset from which on compaction waits for the backup, while that makes progress.
+    pub(crate) compactable_end: Option<Offset>,
     /// Offsets, each with a time before which it was not appended. Producers' timestamps may be anything.
     samples: VecDeque<(Offset, i64)>,
 }
@@ -39,11 +55,48 @@ impl Progress {
         [&self.missing, &self.problem, &self.deletion_problem].into_iter().flatten().next().cloned()
     }
 
+    /// The offset after the records that are in listed segments or in tails.
+    pub(crate) fn uploaded_end(&self) -> Option<Offset> {
+        let listed_end = self.remote.as_ref()?.offsets.end;
+        Some(self.tails.map_or(listed_end, |tails| tails.end))
+    }
+
+    /// Notes the manifest that the leader has written.
+    pub(super) fn note_manifest(&mut self, summary: RemoteSummary) {
+        self.tails.take_if(|tails| tails.end <= summary.offsets.end);
+        self.has_unfit_tail &= self.remote.as_ref().is_some_and(|former| former.offsets.end == summary.offsets.end);
+        self.remote = Some(summary);
+    }
+
+    /// Notes an uploaded tail, unless it no longer continues what the bucket has.
+    pub(crate) fn note_tail(&mut self, tail: &Tail, now_ms: i64) {
+        let continues = self.uploaded_end().is_some_and(|end| tail.offsets.contains(&end));
+        if continues && self.epoch == Some(tail.leader_epoch) {
+            let since_ms = self.tails.map(|tails| tails.since_ms).or_else(|| self.pending_since_ms());
+            self.tails = Some(UploadedTails { end: tail.offsets.end, since_ms: since_ms.unwrap_or(now_ms) });
+        }
+    }
+
+    /// Lets the records behind the end of the manifest count as not uploaded.
+    pub(crate) fn forget_tails(&mut self) {
+        if let Some((tails, remote)) = self.tails.take().zip(self.remote.as_ref())
+            && self.samples.front().is_none_or(|(first, _)| *first > remote.offsets.end)
+        {
+            self.samples.push_front((remote.offsets.end, tails.since_ms));
+        }
+    }
+
+    /// For how long the oldest record has been only in a tail, at most.
+    pub(super) fn tail_age(&self, now_ms: i64) -> Option<Duration> {
+        self.tails.map(|tails| time_between(tails.since_ms, now_ms))
+    }
+
     pub(super) fn note_log_end(&mut self, end: Offset, now_ms: i64) {
         // If the clock was set back, records would not age until it had caught up.
         self.samples.iter_mut().for_each(|(_, at_ms)| *at_ms = now_ms.min(*at_ms));
+        self.tails.iter_mut().for_each(|tails| tails.since_ms = now_ms.min(tails.since_ms));
         self.samples.pop_back_if(|(last, _)| *last >= end);
-        let uploaded_end = self.remote.as_ref().map_or(Offset(0), |remote| remote.offsets.end);
+        let uploaded_end = self.uploaded_end().unwrap_or(Offset(0));
         let passed = self.samples.partition_point(|(offset, _)| *offset <= uploaded_end);
         self.samples.drain(..passed.saturating_sub(1));
         if self.samples.len() >= SAMPLES_MAX {
@@ -61,11 +114,18 @@ impl Progress {
 
     /// How long the oldest record that is not uploaded has waited at most. `None` if that is unknown.
     pub(crate) fn pending_age(&self, log_end: Offset, now_ms: i64) -> Option<Duration> {
-        let next = self.remote.as_ref()?.offsets.end;
-        let since_ms =
-            if next < log_end { self.samples.iter().rfind(|(offset, _)| *offset <= next)?.1 } else { now_ms };
-        Some(Duration::from_millis(u64::try_from(now_ms - since_ms).unwrap_or(0)))
+        let since_ms = if self.uploaded_end()? < log_end { self.pending_since_ms()? } else { now_ms };
+        Some(time_between(since_ms, now_ms))
     }
+
+    fn pending_since_ms(&self) -> Option<i64> {
+        let next = self.uploaded_end()?;
+        self.samples.iter().rfind(|(offset, _)| *offset <= next).map(|(_, since_ms)| *since_ms)
+    }
+}
+
+fn time_between(since_ms: i64, now_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(now_ms.saturating_sub(since_ms)).unwrap_or(0))
 }
 
 #[cfg(test)]

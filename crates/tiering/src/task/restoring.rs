@@ -1,67 +1,97 @@
 //! Lets an elected replica that may be behind the bucket continue after the records there.
+//!
+//! A tiered log continues after the remote segments, and a compacted one is replaced by its backup. Both then get the
+//! tails that follow.
 
+use bytes::Bytes;
+use dohle_bucket::BucketError;
 use dohle_log::LogState;
-use dohle_model::LeaderEpoch;
-use tokio::time::{Instant, timeout_at};
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_replication::RestoredStart;
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout};
 
-use super::ReplicaTask;
+use super::{RESTORING_PAUSE_MAX, ReplicaTask};
+use crate::encoding::checksum;
 use crate::error::TieringError;
-use crate::manifest::{LocalLog, Manifest};
+use crate::manifest::{LocalLog, Manifest, RemoteSegment, SegmentId};
+use crate::segment_index::ChunkEntry;
+use crate::status::RemoteCount;
+use crate::store::retrying;
+use crate::tails::{LogEnd, Tail, batches_in, continuation};
 
-/// Since when a replica has been waiting for the bucket before it leads.
+/// So many chunks of a backup are downloaded at a time.
+const CHUNKS_IN_FLIGHT: usize = 4;
+
+/// The time in which a replica waits for the bucket before it leads.
 pub(super) struct Wait {
     epoch: LeaderEpoch,
     since: Instant,
+    /// Whether the operator's time limit has passed.
+    is_waived: bool,
+    /// The first segment of the backup with whose beginning the log has been filled.
+    backup: Option<SegmentId>,
+}
+
+impl Wait {
+    /// Even a limit of 0 leaves a working bucket the time to answer.
+    async fn limit<T>(&self, request: impl Future<Output = Result<T, TieringError>>) -> Result<T, TieringError> {
+        if !self.is_waived {
+            return request.await;
+        }
+        let slow = || BucketError::Unavailable(format!("the bucket takes more than {RESTORING_PAUSE_MAX:?}")).into();
+        timeout(RESTORING_PAUSE_MAX, request).await.unwrap_or_else(|_| Err(slow()))
+    }
 }
 
 impl ReplicaTask {
     /// Makes one attempt, and begins to lead if that has succeeded or the operator's time limit has passed.
     pub(super) async fn restore(&self, epoch: LeaderEpoch, wait: &mut Option<Wait>) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
-        let since = wait.get_or_insert(Wait { epoch, since: Instant::now() }).since;
-        // Even a limit of 0 leaves a working bucket the time to answer.
-        let deadline = self.replica.services.config().election_wait.and_then(|limit| since.checked_add(limit));
-        let state = match deadline.filter(|deadline| *deadline <= Instant::now()) {
-            None => self.continuation(epoch).await?,
-            Some(_) => self.last_attempt(epoch).await,
+        let wait = wait.get_or_insert(Wait { epoch, since: Instant::now(), is_waived: false, backup: None });
+        wait.is_waived =
+            self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
+        let is_empty = self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored();
+        let filled = match self.asks_bucket(is_empty) {
+            true if self.partition.config().remote_storage_enable => self.continue_after_segments(wait).await,
+            true => self.replace_by_backup(wait).await,
+            false => Ok(()),
         };
-        self.on_disk(move |partition| partition.finish_restoring(epoch, state.as_ref())).await
-    }
-
-    async fn last_attempt(&self, epoch: LeaderEpoch) -> Option<LogState> {
-        let deadline = Instant::now() + super::RESTORING_PAUSE_MAX;
-        if let Ok(Ok(state)) = timeout_at(deadline, self.continuation(epoch)).await {
-            return state;
-        }
-        tracing::warn!(
-            topic_partition = %self.partition.topic_partition(),
-            "leading without an answer from the bucket, as remote.log.election.wait.ms permits; any later remote records \
-             will be set aside"
-        );
-        None
-    }
-
-    /// Where the log continues, unless that is at its own end.
-    async fn continuation(&self, epoch: LeaderEpoch) -> Result<Option<LogState>, TieringError> {
-        let reader = self.partition.reader();
-        let is_empty = reader.is_unconfirmed();
-        // A rehearsal has gone its own way, and so has a cluster that was taken over.
-        if !is_empty && self.replica.services.only_reads() {
-            return Ok(None);
-        }
-        match self.remote_end(epoch, is_empty).await {
+        match filled {
+            Ok(()) => {}
             // Waiting would not help, and a leader never replaces such a manifest.
             Err(error) if !is_empty && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) => {
                 self.replica.warn(&error, "cannot continue after the remote records");
-                Ok(None)
             }
-            state => Ok(state?.filter(|state| state.offset > reader.log_end_offset())),
+            Err(error) if wait.is_waived => tracing::warn!(
+                topic_partition = %self.partition.topic_partition(),
+                %error,
+                "leading without an answer from the bucket, as remote.log.election.wait.ms permits; any later remote \
+                 records will be set aside"
+            ),
+            Err(error) => return Err(error),
         }
+        self.on_disk(move |partition| partition.finish_restoring(epoch)).await
     }
 
-    async fn remote_end(&self, epoch: LeaderEpoch, is_empty: bool) -> Result<Option<LogState>, TieringError> {
+    fn asks_bucket(&self, is_empty: bool) -> bool {
+        let services = &self.replica.services;
+        // A rehearsal has gone its own way, and so has a cluster that was taken over.
+        if !is_empty && services.only_reads() {
+            return false;
+        }
+        // The settings of a restored cluster may select other topics than those of the former one.
+        let claim = services.store.get().map(|store| store.claim());
+        let is_restored = claim.is_some_and(|claim| claim.generation > 0 || claim.is_read_only);
+        self.partition.config().remote_storage_enable
+            || services.backs_up(&self.partition.topic_partition().topic)
+            || (services.guards_bucket() && is_restored && is_empty)
+    }
+
+    /// The caller holds a permit for it.
+    async fn read_manifest(&self, epoch: LeaderEpoch) -> Result<Manifest, TieringError> {
         let remote = self.replica.remote()?;
-        let _permit = self.replica.services.manifests.acquire().await;
         let manifest = match remote.manifest().await? {
             Some((manifest, _)) => manifest,
             None if remote.stored_segments().await?.is_empty() => {
@@ -72,14 +102,33 @@ impl ReplicaTask {
             // A new manifest would turn the last copy of the records into garbage.
             None => return Err(TieringError::Missing(remote.manifest_key())),
         };
-        if manifest.leader_epoch > epoch {
-            return Err(TieringError::LaterLeader(manifest.leader_epoch));
+        if manifest.leader_epoch > epoch { Err(TieringError::LaterLeader(manifest.leader_epoch)) } else { Ok(manifest) }
+    }
+
+    async fn continue_after_segments(&self, wait: &Wait) -> Result<(), TieringError> {
+        let reader = self.partition.reader();
+        let state = wait.limit(self.remote_state(wait.epoch)).await?;
+        let own_end = self.log_end();
+        let state = state.filter(|state| state.offset >= own_end.offset);
+        let end = state.as_ref().map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
+        // The segments count even if the tails cannot be read.
+        let tails = wait.limit(self.tails_after(end, wait.epoch)).await;
+        let is_filled_anew = reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
+        if let Some(state) = state.filter(|state| state.offset > own_end.offset || is_filled_anew) {
+            self.restart(wait.epoch, RestoredStart::AfterRemote(state)).await?;
         }
+        self.append_tails(wait.epoch, tails?).await
+    }
+
+    /// Returns the state after the remote segments if they continue the log.
+    async fn remote_state(&self, epoch: LeaderEpoch) -> Result<Option<LogState>, TieringError> {
+        let _permit = self.replica.services.manifests.acquire().await;
+        let manifest = self.read_manifest(epoch).await?;
         let log = LocalLog::of(self.partition.reader());
-        if !is_empty && !manifest.continues(&log) {
+        if !self.partition.reader().is_unconfirmed() && !manifest.continues(&log) {
             return Ok(None);
         }
-        let (mut state, damage) = remote.restorable_state(&manifest).await?;
+        let (mut state, damage) = self.replica.remote()?.restorable_state(&manifest).await?;
         if let Some(error) = damage {
             tracing::error!(
                 topic_partition = %self.partition.topic_partition(),
@@ -90,5 +139,109 @@ impl ReplicaTask {
         }
         state.log_start_offset = state.log_start_offset.max(log.start);
         Ok(Some(state))
+    }
+
+    async fn replace_by_backup(&self, wait: &mut Wait) -> Result<(), TieringError> {
+        let topic_partition = self.partition.topic_partition();
+        let read = async {
+            let _permit = self.replica.services.manifests.acquire().await;
+            self.read_manifest(wait.epoch).await
+        };
+        let manifest = wait.limit(read).await?;
+        let Some(first) = manifest.segments.first() else { return Ok(()) };
+        let end = self.log_end();
+        if end.offset < manifest.offsets.end && manifest.agrees_at(end.offset.plus(-1), end.epoch) {
+            if wait.backup != Some(first.id) {
+                let size_bytes = manifest.summary().size_bytes;
+                tracing::info!(%topic_partition, size_bytes, "downloading the backup of a compacted log");
+                self.restart(wait.epoch, RestoredStart::At(manifest.offsets.start)).await?;
+                wait.backup = Some(first.id);
+            }
+            match self.append_backup(wait.epoch, &manifest).await {
+                // Passing over the object might bring back deleted keys and aborted records.
+                Err(error) if error.is_damage() => tracing::error!(
+                    %topic_partition,
+                    %error,
+                    first_offset = self.log_end().offset.0,
+                    "a compacted log lacks the rest of its backup, which will be set aside"
+                ),
+                appended => appended?,
+            }
+        }
+        let tails = wait.limit(self.tails_after(self.log_end(), wait.epoch)).await?;
+        self.append_tails(wait.epoch, tails).await
+    }
+
+    async fn append_backup(&self, epoch: LeaderEpoch, manifest: &Manifest) -> Result<(), TieringError> {
+        let remote = self.replica.remote()?;
+        for segment in manifest.segments_in(self.log_end().offset..manifest.offsets.end) {
+            let segment = segment.map_err(|gap| TieringError::Gap(gap.start, gap.end.plus(-1)))?;
+            let index = self.replica.unless_deleted(segment.id, retrying(|| remote.index(segment)).await).await?;
+            let chunks = index.chunks_in(self.log_end().offset..segment.offsets.end);
+            let downloads: Vec<_> = chunks.map(|chunk| self.download(segment, chunk).boxed()).collect();
+            let mut downloads = stream::iter(downloads).buffered(CHUNKS_IN_FLIGHT);
+            while let Some(downloaded) = downloads.next().await {
+                let (batches, _memory) = downloaded?;
+                self.append(epoch, &batches, segment.offsets.end).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn download(
+        &self,
+        segment: &RemoteSegment,
+        chunk: &ChunkEntry,
+    ) -> Result<(Bytes, OwnedSemaphorePermit), TieringError> {
+        let downloads = &self.replica.services.downloads;
+        let remote = self.replica.remote()?;
+        let memory = downloads.memory.take(chunk.size_bytes as usize).await;
+        downloads.quota.take(chunk.size_bytes as usize).await;
+        let key = remote.chunk_key(segment.id, chunk.offsets.start);
+        let bytes = self.replica.unless_deleted(segment.id, retrying(|| remote.get(&key)).await).await?;
+        self.replica.count(RemoteCount::FetchBytes, bytes.len());
+        if checksum(&bytes) == chunk.checksum { Ok((bytes, memory)) } else { Err(TieringError::Damaged(key)) }
+    }
+
+    async fn tails_after(&self, end: LogEnd, epoch: LeaderEpoch) -> Result<Vec<Tail>, TieringError> {
+        let services = &self.replica.services;
+        if !services.guards_bucket() {
+            return Ok(Vec::new());
+        }
+        let mut tails = services.tail_requests.gather(self.replica.key, end.offset).await?;
+        // The metadata may be older than the bucket.
+        tails.retain(|tail| tail.leader_epoch < epoch);
+        Ok(continuation(&tails, end).into_iter().cloned().collect())
+    }
+
+    async fn append_tails(&self, epoch: LeaderEpoch, tails: Vec<Tail>) -> Result<(), TieringError> {
+        let Some(last) = tails.last() else { return Ok(()) };
+        tracing::info!(
+            topic_partition = %self.partition.topic_partition(),
+            first_offset = self.log_end().offset.0,
+            last_offset = last.offsets.end.0 - 1,
+            "appending the newest records from the bucket"
+        );
+        for tail in &tails {
+            self.append(epoch, &tail.batches, tail.offsets.end).await?;
+        }
+        Ok(())
+    }
+
+    fn log_end(&self) -> LogEnd {
+        let reader = self.partition.reader();
+        let offset = reader.log_end_offset();
+        let has_records = reader.log_start_offset() < offset;
+        LogEnd { offset, epoch: reader.leader_epoch_at(offset.plus(-1)).filter(|_| has_records) }
+    }
+
+    async fn restart(&self, epoch: LeaderEpoch, start: RestoredStart) -> Result<(), TieringError> {
+        self.on_disk(move |partition| partition.restart_from_bucket(epoch, &start)).await
+    }
+
+    /// Appends the batches between the end of the log and `end`.
+    async fn append(&self, epoch: LeaderEpoch, batches: &Bytes, end: Offset) -> Result<(), TieringError> {
+        let batches = batches_in(batches, &(self.log_end().offset..end));
+        self.on_disk(move |partition| partition.append_restored(epoch, &batches)).await
     }
 }

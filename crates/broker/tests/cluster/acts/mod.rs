@@ -1,6 +1,7 @@
 //! What an operator does after the first faults of a scenario. These operations move the clients to another cluster, or
 //! lose records by design, so only the clients of `stage.rs` go on. All partitions are checked after each act.
 
+mod bucket;
 mod damage;
 pub(crate) mod mirror;
 mod recovery;
@@ -44,6 +45,10 @@ pub(crate) enum Operation {
     Recover(u8),
     /// A tiered topic is deleted, and time passes until the bucket has only the objects that manifests list.
     Sweep,
+    /// A copy of all disks runs with the same bucket.
+    RunClone,
+    /// Objects of a listed segment vanish for a while.
+    LoseObjects,
 }
 
 impl Operation {
@@ -58,6 +63,8 @@ impl Operation {
             Self::Restore(restore) => restore.carry_out(stage).boxed_local().await,
             Self::Recover(survivor) => recovery::recover(stage, survivor).boxed_local().await,
             Self::Sweep => sweep::sweep(stage).boxed_local().await,
+            Self::RunClone => bucket::run_clone(stage).boxed_local().await,
+            Self::LoseObjects => bucket::lose_objects(stage).boxed_local().await,
         }
     }
 }
@@ -79,6 +86,8 @@ impl fmt::Display for Operation {
             }
             Self::Recover(survivor) => write!(f, "recover-from {survivor}"),
             Self::Sweep => write!(f, "sweep"),
+            Self::RunClone => write!(f, "run-clone"),
+            Self::LoseObjects => write!(f, "lose-objects"),
         }
     }
 }
@@ -105,6 +114,8 @@ impl FromStr for Operation {
             ["recover-from", survivor] => Self::Recover(node(survivor)?),
             ["damage", damage] => Self::Damage(damage.parse()?),
             ["sweep"] => Self::Sweep,
+            ["run-clone"] => Self::RunClone,
+            ["lose-objects"] => Self::LoseObjects,
             _ => return Err(()),
         })
     }

@@ -1,5 +1,6 @@
 //! A new cluster is made from the bucket, and the clients continue there with the tiered topics.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use dohle_storage::restore::{NewNode, Plan, Request, Source, join, restore};
 use tokio::time::sleep;
 
 use crate::archive::{ARCHIVE, PARTITIONS};
+use crate::compacted_backups::{STATE, change_state, create_state, read_state};
 use crate::model::Reason;
 use crate::recovery::opener;
 use crate::site::{Site, until, wait_for};
@@ -31,7 +33,14 @@ impl Restore {
     pub(super) async fn carry_out(self, stage: &Stage<'_>) {
         let (former, new) = (stage.home(), stage.site(RESTORED));
         let committed = former.model(PARTITIONS[0], |model| model.known_end()) + former.pick(&[0, 20]);
+        let has_age_limit = stage.scenario.properties.contains_key("remote.log.copy.max.age.ms");
+        let state = if has_age_limit && stage.guards_bucket() { Some(back_up_state(former).await) } else { None };
         back_up(stage, committed).await;
+        let mut old_ends = BTreeMap::new();
+        for partition in PARTITIONS.into_iter().filter(|_| has_age_limit) {
+            old_ends.insert(partition, former.model(partition, |model| model.known_end()));
+            former.wait_until_uploaded(partition).await;
+        }
         stage.work_during(former, sleep(WORK)).await;
 
         let mut partitions = former.history().partitions();
@@ -40,7 +49,8 @@ impl Restore {
         for &partition in &partitions {
             let topic_id = TopicId(former.topic_id(partition.0).await);
             let epoch = until(async || former.placement(partition).await).await.leader_epoch;
-            before.push((topic_id, epoch, former.manifest(partition).await.restorable_end().0));
+            let listed_end = former.manifest(partition).await.restorable_end().0;
+            before.push((topic_id, epoch, listed_end.max(old_ends.get(&partition).copied().unwrap_or(0))));
         }
         new.set_history(former.history().fork(&partitions));
         let plan = self.replace(stage, former, new).await;
@@ -49,7 +59,10 @@ impl Restore {
         for (&partition, &(topic_id, epoch, uploaded)) in partitions.iter().zip(&before) {
             let planned = planned_end(topic_id, partition.1);
             let end = new.end_of_epoch(partition, epoch).await;
-            let is_right = [uploaded, planned, end].is_sorted() && (!self.takes_over || end == planned);
+            // Nothing fences a tail whose upload is under way.
+            let is_final = self.takes_over && state.is_none();
+            let is_right = [uploaded, planned, end].is_sorted() && (!is_final || end == planned);
+            new.count("records restored from tails", (end - new.manifest(partition).await.offsets.end.0).max(0));
             assert!(is_right, "{partition:?}: {uploaded} uploaded, {planned} planned, {end} restored");
             // A rehearsal follows the owner's retention, which this includes.
             let loss = new.model(partition, |model| model.cut_off(end));
@@ -58,6 +71,10 @@ impl Restore {
         }
         let archive_end = planned_end(TopicId(new.topic_id(ARCHIVE).await), 0);
         assert_eq!(new.offset(MARK, PARTITIONS[0]).await, committed.min(archive_end), "the offset of the group");
+        if let Some(state) = state {
+            assert_eq!(read_state(new).await, state, "the compacted topic");
+            new.count("compacted topics restored", 1);
+        }
         stage.has_stale_limits.set(true);
         stage.move_to(new, None);
         stage.work_during(new, sleep(WORK)).await;
@@ -109,6 +126,14 @@ impl Restore {
         }
         plan.unwrap()
     }
+}
+
+/// Fills a compacted topic, waits until the bucket has it, and returns its values.
+async fn back_up_state(site: &Site<'_>) -> BTreeMap<String, String> {
+    let mut producer = create_state(site).await;
+    change_state(site, &mut producer, 40).await;
+    site.wait_until_uploaded(STATE).await;
+    read_state(site).await
 }
 
 /// Commits an offset of the archive, and waits until the bucket knows it, the settings and the leaders.

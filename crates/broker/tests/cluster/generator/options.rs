@@ -14,7 +14,7 @@ use crate::site::{Layout, ONE, THREE};
 use crate::workload::TOPIC;
 
 const BUCKET_PROPERTIES: &[(&str, &[&str])] =
-    &[("follower.fetch.last.tiered.offset.enable", &["true"]), ("remote.log.copy.max.age.ms", &["6000"])];
+    &[("follower.fetch.last.tiered.offset.enable", &["true"]), ("remote.log.copy.max.age.ms", &["1000", "6000"])];
 const LOCAL_RETENTIONS: [(&str, &str); 2] = [("local.retention.bytes", "1"), ("local.retention.ms", "1000")];
 const DURATIONS_MAX: [Duration; 3] = [Duration::from_millis(500), Duration::from_secs(2), Duration::from_secs(5)];
 /// The time after the last fault in which all brokers return.
@@ -70,7 +70,11 @@ impl Generator {
     /// The archive must have been added.
     pub(super) fn add_bucket(&self, scenario: &mut Scenario) {
         scenario.has_bucket = true;
-        scenario.properties.extend(self.settings(BUCKET_PROPERTIES, 3));
+        scenario.properties.extend(self.settings(BUCKET_PROPERTIES, 2));
+        // Otherwise, nearly all records are in sealed segments before they are old enough for a tail.
+        if scenario.properties.contains_key("remote.log.copy.max.age.ms") && self.below(2) == 0 {
+            set(scenario, ARCHIVE, ("internal.segment.bytes", "2500"));
+        }
         set(scenario, ARCHIVE, self.one_of(&LOCAL_RETENTIONS));
         if self.below(5) == 0 {
             self.add_intervention(&mut scenario.faults, Intervention::BeginTiering);
@@ -206,6 +210,8 @@ impl Generator {
                 operations.push(Operation::Restore(restore));
             }
             3 if scenario.has_bucket => operations.push(Operation::Sweep),
+            4 | 5 if scenario.has_bucket => operations.push(Operation::RunClone),
+            6 if scenario.has_bucket => operations.push(Operation::LoseObjects),
             _ => {}
         }
         for operation in operations {

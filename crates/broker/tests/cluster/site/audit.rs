@@ -1,5 +1,6 @@
 //! Compares what the leaders serve, and what all replicas have on their disks, with the models.
 
+use dohle_protocol::messages::{DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 use dohle_tiering::Manifest;
 
 use super::records::Log;
@@ -10,6 +11,24 @@ impl Site<'_> {
     pub(crate) async fn manifest(&self, (topic, index): Partition) -> Manifest {
         let Some(objects) = &self.objects else { return Manifest::default() };
         objects.manifest(self.topic_id(topic).await, index)
+    }
+
+    /// What a node says about its bucket, and about all topics or the partitions of one.
+    pub(crate) async fn bucket_status(&self, node: u8, topic: Option<&str>) -> DescribeRemoteStorageResponse {
+        let request = DescribeRemoteStorageRequest { topic_name: topic.map(str::to_owned) };
+        until(async || self.call(node, 0, &request).await).await
+    }
+
+    /// Waits until the leader says that the bucket has all its records.
+    pub(crate) async fn wait_until_uploaded(&self, partition: Partition) {
+        until(async || {
+            let leader = self.placement(partition).await.ok().and_then(|it| u8::try_from(it.leader_id).ok());
+            let entries = self.bucket_status(leader.ok_or(None)?, Some(partition.0)).await.entries;
+            let entry = entries.into_iter().find(|entry| entry.partition_index == partition.1).ok_or(None)?;
+            let is_known = entry.partition_count == 1 && entry.unknown_partitions == 0;
+            if is_known && entry.pending_bytes == 0 { Ok(()) } else { Err(Some(entry)) }
+        })
+        .await;
     }
 
     fn check_against_model(&self, place: &str, partition: Partition, log: &Log, uploaded_end: i64) {

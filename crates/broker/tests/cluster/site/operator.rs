@@ -95,6 +95,23 @@ impl Site<'_> {
         self.make_leader(partition, replicas[0], PREFERRED).await;
     }
 
+    /// Takes the disks from all replicas of a partition, and elects the first of them when it has returned.
+    pub(crate) async fn replace_disks(&self, partition: Partition, replicas: &[u8]) {
+        for &node in replicas {
+            self.kill(node);
+            self.world().wipe_disk(node);
+        }
+        self.elect_after_outage(partition, replicas[0]).await;
+    }
+
+    /// Starts a node once a partition has lost its leader, and elects it uncleanly.
+    pub(crate) async fn elect_after_outage(&self, partition: Partition, node: u8) {
+        let leader = async || until(async || self.placement(partition).await).await.leader_id;
+        wait_for(leader, |leader| *leader < 0).await;
+        self.start(node).await;
+        self.make_leader(partition, node.into(), UNCLEAN).await;
+    }
+
     /// Returns whether the cluster did not know the token.
     pub(crate) async fn claim_bucket(&self) -> bool {
         let claim = async || self.call_any(0, &ClaimBucketRequest { validate_only: false }).await;

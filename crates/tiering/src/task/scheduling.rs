@@ -1,0 +1,113 @@
+//! Decides which records a leader uploads next, and which ones it leaves to the broker's upload of tails.
+//!
+//! A sealed segment is uploaded at once. Records in the active one are uploaded by their age, up to a cut. No segment
+//! is rolled for that, because a trickle of records would use up the inodes of a disk.
+
+use std::time::Duration;
+
+use dohle_log::SegmentPart;
+use dohle_model::Offset;
+use tokio::time::Instant;
+
+use super::ReplicaTask;
+use super::leading::Leadership;
+use super::upload::UploadedSegment;
+use crate::error::TieringError;
+use crate::services::Duty;
+use crate::status::{RemoteCount, RemoteSummary};
+use crate::tails::{TAIL_BYTES_MAX, tail_lifetime};
+
+/// Each attempt with a damaged segment uploads its first part in vain.
+const UNREADABLE_PAUSE: Duration = Duration::from_mins(1);
+
+/// An upload that could not read its segment.
+pub(super) struct UnreadableSegment {
+    offset: Offset,
+    at: Instant,
+    error: TieringError,
+}
+
+impl ReplicaTask {
+    pub(super) fn note_log_end(&self) {
+        let now_ms = self.now_ms();
+        self.replica.progress.lock().note_log_end(self.partition.reader().log_end_offset(), now_ms);
+    }
+
+    /// The records after the end of the manifest, if they are due and end by `committed_end`.
+    pub(super) async fn next_part(
+        &self,
+        leadership: &mut Leadership,
+        committed_end: Offset,
+    ) -> Result<Option<SegmentPart>, TieringError> {
+        let reader = self.partition.reader();
+        let summary = leadership.summary()?;
+        let next = summary.offsets.end;
+        self.date_inherited_records(next).await?;
+        let is_due = self.schedule(leadership.duty, &summary);
+        leadership.cut.take_if(|cut| cut.offset <= next);
+        let part = match reader.sealed_segment(next) {
+            Some(sealed) => Some(sealed),
+            None => {
+                if is_due && leadership.cut.is_none() {
+                    self.note_log_end();
+                    leadership.cut = Some(self.on_disk(|partition| partition.change_log(|log| Ok(log.cut()))).await?);
+                }
+                leadership.cut.as_ref().and_then(|cut| reader.part_before(next, cut))
+            }
+        };
+        Ok(part.filter(|part| part.offsets.end <= committed_end))
+    }
+
+    /// Takes the age of records from before this leadership from their timestamps.
+    async fn date_inherited_records(&self, next: Offset) -> Result<(), TieringError> {
+        let log_end = self.partition.reader().log_end_offset();
+        if self.replica.progress.lock().pending_age(log_end, self.now_ms()).is_none() {
+            let timestamp = self.on_disk(move |partition| Ok(partition.reader().timestamp_at(next))).await?;
+            self.replica.progress.lock().note_inherited(next, timestamp);
+        }
+        Ok(())
+    }
+
+    /// Decides whether the next records may go into a tail. Returns whether they are due for a segment of their own.
+    fn schedule(&self, duty: Duty, summary: &RemoteSummary) -> bool {
+        let services = &self.replica.services;
+        let reader = self.partition.reader();
+        let has_copy_lag = duty == Duty::Tiering && self.partition.config().delays_remote_copy();
+        let age_max = services.config().copy_max_age.filter(|_| !has_copy_lag);
+        // The tails of a former backup must not pass for a new one, so each begins with a segment.
+        let can_be_continued = summary.is_restorable && (duty == Duty::Tiering || summary.segment_count > 0);
+        let is_small = reader.local_tail(summary.offsets.end).size_bytes < TAIL_BYTES_MAX;
+        let is_fit = age_max.is_some() && services.guards_bucket() && can_be_continued && is_small;
+
+        let now_ms = self.now_ms();
+        let mut progress = self.replica.progress.lock();
+        progress.may_share = is_fit && !progress.has_unfit_tail;
+        let Some(age_max) = age_max else { return false };
+        // The other half of the time is for their commit, the next round and the upload.
+        let has_old_records = progress.pending_age(reader.log_end_offset(), now_ms) >= Some(age_max / 2);
+        let has_old_tail = progress.tail_age(now_ms) >= Some(tail_lifetime(age_max));
+        (has_old_records && !progress.may_share) || has_old_tail
+    }
+
+    /// Uploads a segment, unless it has just been found unreadable.
+    pub(super) async fn try_upload(
+        &self,
+        leadership: &mut Leadership,
+        part: &SegmentPart,
+    ) -> Result<UploadedSegment, TieringError> {
+        let offset = part.offsets.start;
+        let is_recent = |it: &&UnreadableSegment| it.offset == offset && it.at.elapsed() < UNREADABLE_PAUSE;
+        if let Some(unreadable) = leadership.unreadable.as_ref().filter(is_recent) {
+            return Err(unreadable.error.clone());
+        }
+        let uploaded = self.upload(part, leadership.epoch()).await;
+        self.replica.count_attempt(RemoteCount::CopyRequests, RemoteCount::CopyErrors, &uploaded);
+        if let Err(error) = &uploaded {
+            leadership.garbage.expect_unlisted_objects();
+            let is_unreadable = matches!(error, TieringError::Local(_)) && self.partition.reader().has_segment_of(part);
+            let unreadable = UnreadableSegment { offset, at: Instant::now(), error: error.clone() };
+            leadership.unreadable = is_unreadable.then_some(unreadable);
+        }
+        uploaded
+    }
+}
