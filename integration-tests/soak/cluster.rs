@@ -12,7 +12,7 @@ use dohle_integration_tests::machines::{Fault, HERE, Machine, Network};
 use dohle_integration_tests::nodes::{Nodes, Program, Purpose, Roles, with_roles};
 use dohle_integration_tests::process::said;
 use dohle_integration_tests::secured_nodes::{admit_clients, as_node, secure};
-use dohle_integration_tests::store::{self, Store};
+use dohle_integration_tests::store::{self, Store, StoreKind};
 
 use crate::clocks;
 
@@ -52,7 +52,8 @@ impl Cluster {
     /// Formats and starts all nodes, and gives the clients their rights.
     pub(crate) fn start(equipment: &Equipment) -> Result<Self> {
         let network = equipment.has_machines.then(Network::start).transpose()?;
-        let store = if network.is_some() { store::start_on(HERE) } else { store::start() }?;
+        let kind = StoreKind::SeaweedFs;
+        let store = if network.is_some() { store::start_on(kind, HERE) } else { store::start(kind) }?;
         let mut builder = with_roles(NODES.map(|id| (id, if id <= 3 { Roles::Combined } else { Roles::Broker })))?;
         let mut machines = BTreeMap::new();
         if let Some(network) = &network {

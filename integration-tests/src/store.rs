@@ -1,21 +1,23 @@
-//! A store for tiered topics that a test can take away: SeaweedFS with the protocol of S3, or a directory.
+//! A store for tiered topics that a test can take away: one with the protocol of S3 or of Azure, or a directory.
+
+mod azurite;
+mod minio;
+mod seaweedfs;
 
 use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use self::azurite::Azurite;
+use self::minio::Minio;
+use self::seaweedfs::SeaweedFs;
 use crate::nodes::temporary_folder;
-use crate::ports::free_port;
-use crate::process::Running;
 use crate::requirement::{Missing, skip};
-use crate::waiting::{PATIENCE, wait_for};
+use crate::waiting::PATIENCE;
 
 const BUCKET: &str = "records";
 const KEY_ID: &str = "broker";
@@ -45,12 +47,23 @@ pub trait Store {
     fn objects(&self) -> Result<Vec<String>>;
 }
 
-/// Starts SeaweedFS if `scripts/setup bucket` has installed it. Otherwise it says so, and returns a directory.
+/// The stores that `scripts/setup bucket` installs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreKind {
+    /// It has the protocol of S3.
+    SeaweedFs,
+    /// So has this one.
+    Minio,
+    /// It has the protocol of Azure Blob Storage.
+    Azurite,
+}
+
+/// Starts a store if it is installed. Otherwise it says so, and returns a directory.
 ///
 /// # Errors
 /// It does not start, or it is missing and everything is required.
-pub fn start() -> Result<Box<dyn Store>> {
-    start_on("127.0.0.1")
+pub fn start(kind: StoreKind) -> Result<Box<dyn Store>> {
+    start_on(kind, "127.0.0.1")
 }
 
 /// The same on another address of this machine.
@@ -58,18 +71,52 @@ pub fn start() -> Result<Box<dyn Store>> {
 /// # Errors
 /// Same as [`start`].
 #[expect(clippy::print_stderr, reason = "a run must say that it tests another store")]
-pub fn start_on(host: &'static str) -> Result<Box<dyn Store>> {
+pub fn start_on(kind: StoreKind, host: &'static str) -> Result<Box<dyn Store>> {
     let cache = std::env::var_os("XDG_CACHE_HOME").filter(|value| !value.is_empty()).map(PathBuf::from);
     let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache"))).context("there is no home folder")?;
-    let (program, folder) = (cache.join("dohle/seaweedfs-4.18/bin/weed"), temporary_folder()?);
+    let program = cache.join("dohle").join(match kind {
+        StoreKind::SeaweedFs => "seaweedfs-4.18/bin/weed",
+        StoreKind::Minio => "minio-2025.01.20/bin/minio",
+        StoreKind::Azurite => "azurite-3.35.0/node_modules/.bin/azurite-blob",
+    });
+    let folder = temporary_folder()?;
     if program.is_file() {
-        return Ok(Box::new(SeaweedFs::create(program, folder, host)?));
+        return Ok(match kind {
+            StoreKind::SeaweedFs => Box::new(SeaweedFs::create(program, folder, host)?),
+            StoreKind::Minio => Box::new(Minio::create(program, folder, host)?),
+            StoreKind::Azurite => Box::new(Azurite::create(program, folder, host)?),
+        });
     }
-    skip(&Missing("SeaweedFS, which `scripts/setup bucket` installs".to_owned()))?;
-    eprintln!("Testing tiered storage with a directory instead of SeaweedFS, which `scripts/setup bucket` installs.");
+    skip(&Missing(format!("{kind:?}, which `scripts/setup bucket` installs")))?;
+    eprintln!("Testing tiered storage with a directory instead of {kind:?}, which `scripts/setup bucket` installs.");
     let directory = Directory { root: folder.path().join(BUCKET), folder };
     fs::create_dir(&directory.root)?;
     Ok(Box::new(directory))
+}
+
+/// The lines of properties that name the bucket of a store with the protocol of S3.
+fn s3_settings(address: &str) -> String {
+    format!(
+        "rsm.config.storage.s3.bucket.name={BUCKET}\n\
+         rsm.config.storage.s3.endpoint.url=http://{address}\n\
+         rsm.config.storage.aws.access.key.id={KEY_ID}\n\
+         rsm.config.storage.aws.secret.access.key={SECRET}"
+    )
+}
+
+/// Sends a method and a path without a body. Returns the body of the response, or `None` if nothing is there.
+fn ask(address: &str, request: &str) -> Result<Option<BufReader<TcpStream>>> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(PATIENCE))?;
+    write!(stream, "{request} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n")?;
+    let mut stream = BufReader::new(stream);
+    let mut response = String::new();
+    while !response.ends_with("\r\n\r\n") {
+        ensure!(stream.read_line(&mut response)? > 0, "{request}: the response ends after {response:?}");
+    }
+    let status = response.split(' ').nth(1).unwrap_or_default();
+    ensure!(status == "404" || status.starts_with("20"), "{request}: {response}");
+    Ok((status != "404").then_some(stream))
 }
 
 struct Directory {
@@ -110,111 +157,4 @@ fn files_below(folder: &Path) -> Result<Vec<String>> {
         }
     }
     Ok(files)
-}
-
-/// One of the servers in the process of SeaweedFS.
-struct Service {
-    name: &'static str,
-    port: u16,
-    /// Its default would lie among the ports of outgoing connections.
-    grpc_port: u16,
-}
-
-impl Drop for Service {
-    /// SeaweedFS puts Unix sockets at fixed paths, and only some services have the first.
-    fn drop(&mut self) {
-        for socket in [self.port.to_string(), format!("grpc-{}", self.grpc_port)] {
-            let _ = fs::remove_file(format!("/tmp/seaweedfs-{}-{socket}.sock", self.name));
-        }
-    }
-}
-
-struct SeaweedFs {
-    process: Option<Running>,
-    program: PathBuf,
-    folder: TempDir,
-    host: &'static str,
-    services: [Service; 4],
-}
-
-impl SeaweedFs {
-    fn create(program: PathBuf, folder: TempDir, host: &'static str) -> Result<Self> {
-        let key = json!({"accessKey": KEY_ID, "secretKey": SECRET});
-        let identity = json!({"name": KEY_ID, "credentials": [key], "actions": ["Read", "Write", "List"]});
-        fs::write(folder.path().join("s3.json"), json!({"identities": [identity]}).to_string())?;
-        let service = |name| Service { name, port: free_port(), grpc_port: free_port() };
-        let mut store =
-            Self { process: None, program, folder, host, services: ["s3", "filer", "master", "volume"].map(service) };
-        store.start()?;
-        let create = format!("POST /buckets/{BUCKET}/");
-        wait_for("SeaweedFS to create a bucket", PATIENCE, || store.ask_filer(&create).ok())?;
-        Ok(store)
-    }
-
-    fn s3_address(&self) -> String {
-        format!("{}:{}", self.host, self.services[0].port)
-    }
-
-    /// The filer has the buckets as folders, and needs no signature. A missing folder is null.
-    fn ask_filer(&self, request: &str) -> Result<Value> {
-        let (mut stream, mut response) = (TcpStream::connect((self.host, self.services[1].port))?, String::new());
-        stream.set_read_timeout(Some(PATIENCE))?;
-        write!(stream, "{request} HTTP/1.0\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n")?;
-        let mut stream = BufReader::new(stream);
-        while !response.ends_with("\r\n\r\n") {
-            ensure!(stream.read_line(&mut response)? > 0, "{request}: the response ends after {response:?}");
-        }
-        if response.starts_with("HTTP/1.0 404") {
-            return Ok(Value::Null);
-        }
-        ensure!(response.starts_with("HTTP/1.0 20"), "{request}: {response}");
-        // This does not wait for the end of the connection, which may come many seconds later.
-        Ok(Value::deserialize(&mut serde_json::Deserializer::from_reader(stream))?)
-    }
-}
-
-impl Store for SeaweedFs {
-    fn settings(&self) -> String {
-        format!(
-            "rsm.config.storage.s3.bucket.name={BUCKET}\n\
-             rsm.config.storage.s3.endpoint.url=http://{}\n\
-             rsm.config.storage.aws.access.key.id={KEY_ID}\n\
-             rsm.config.storage.aws.secret.access.key={SECRET}",
-            self.s3_address()
-        )
-    }
-
-    fn kill(&mut self) -> Result<()> {
-        self.process.take().map(|mut process| process.kill()).context("SeaweedFS is not running")
-    }
-
-    fn start(&mut self) -> Result<()> {
-        let mut command = Command::new(&self.program);
-        // It would take credentials and proxies from the environment.
-        command.env_clear().current_dir(&self.folder);
-        command.args(["-logtostderr", "server", "-dir=.", &format!("-ip={}", self.host), "-master.telemetry=false"]);
-        command.args(["-master.peers=none", "-volume.max=64", "-volume.minFreeSpace=0"]);
-        command.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]);
-        for Service { name, port, grpc_port } in &self.services {
-            command.args([format!("-{name}.port={port}"), format!("-{name}.port.grpc={grpc_port}")]);
-        }
-        let address = self.s3_address();
-        self.process.insert(Running::start("SeaweedFS", command)?).wait_until_listening(&address)
-    }
-
-    fn objects(&self) -> Result<Vec<String>> {
-        /// Marks a folder in a file mode of Go.
-        const FOLDER: u64 = 1 << 31;
-        let (mut folders, mut objects) = (vec![format!("/buckets/{BUCKET}")], Vec::new());
-        while let Some(folder) = folders.pop() {
-            let listing = self.ask_filer(&format!("GET {folder}/?limit=100000"))?;
-            for entry in listing["Entries"].as_array().into_iter().flatten() {
-                let (path, mode) =
-                    entry["FullPath"].as_str().zip(entry["Mode"].as_u64()).with_context(|| entry.to_string())?;
-                let kind = if mode & FOLDER == 0 { &mut objects } else { &mut folders };
-                kind.push(path.to_owned());
-            }
-        }
-        Ok(objects)
-    }
 }

@@ -8,7 +8,7 @@ use dohle_integration_tests::events::Record;
 use dohle_integration_tests::kafka_tools::KafkaTools;
 use dohle_integration_tests::nodes::{Nodes, sample_cluster};
 use dohle_integration_tests::observer::{Observer, record};
-use dohle_integration_tests::store::{self, Store};
+use dohle_integration_tests::store::{self, Store, StoreKind};
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use libtest_mimic::Trial;
 use rdkafka::{ClientConfig, Message};
@@ -25,6 +25,7 @@ remote.log.manager.task.interval.ms=500
 remote.log.manager.task.retry.backoff.max.ms=1000
 remote.log.backup.interval.ms=1000
 remote.log.copy.max.age.ms=4000
+remote.log.delete.delay.ms=1000
 group.share.assignment.interval.ms=0
 group.share.min.heartbeat.interval.ms=500
 group.share.heartbeat.interval.ms=500
@@ -36,13 +37,18 @@ const TOPIC_SETTINGS: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("internal.segment.bytes", "32768"), ("local.retention.ms", "1000")];
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let test = |tools: &KafkaTools| {
-        let store = store::start()?;
-        let nodes = sample_cluster()?.settings(SETTINGS).settings(&store.settings()).start()?;
-        let mut site = Site { bootstrap: nodes.bootstrap(), nodes, store, tools };
-        site.play().with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
+    let trial = |(name, kind, has_guards): (&str, StoreKind, bool)| {
+        let test = move |tools: &KafkaTools| {
+            let store = store::start(kind)?;
+            let nodes = sample_cluster()?.settings(SETTINGS).settings(&store.settings()).start()?;
+            let mut site = Site { bootstrap: nodes.bootstrap(), nodes, store, tools };
+            site.play(has_guards).with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
+        };
+        trial_with_brokers(&format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"), move || with_tools(test))
     };
-    vec![trial_with_brokers("tiered_storage::records_survive_kills_of_brokers_and_the_store", move || with_tools(test))]
+    let stores =
+        [("seaweedfs", StoreKind::SeaweedFs, false), ("minio", StoreKind::Minio, true), ("azurite", StoreKind::Azurite, true)];
+    stores.map(trial).into()
 }
 
 struct Site<'a> {
@@ -53,9 +59,14 @@ struct Site<'a> {
 }
 
 impl Site<'_> {
-    fn play(&mut self) -> Result<()> {
+    fn play(&mut self, has_guards: bool) -> Result<()> {
         let observer = Observer::new(&self.bootstrap)?;
         wait_for("three brokers", PATIENCE, || observer.brokers().ok().filter(|count| *count == 3))?;
+        if has_guards {
+            let raise =
+                ["kafka-features", "--bootstrap-server", &self.bootstrap, "upgrade", "--feature", "dohle.version=3"];
+            wait_for("all nodes to support the guards", PATIENCE, || dohle(&raise).ok().filter(|it| it.status.success()))?;
+        }
         observer.create_topic(TOPIC, PARTITIONS, &TOPIC_SETTINGS)?;
         let written = writing::write_through_kills(self).context("writing")?;
         let ends = wait_for("all records to leave the disks", PATIENCE, || {
