@@ -6,7 +6,8 @@ use dohle_tiering::{ChunkEntry, Manifest, RemoteSegment, SegmentId, SegmentIndex
 
 /// Whatever decodes must come back from its encoding, and must be usable.
 pub fn run(data: &[u8]) {
-    if let Some(manifest) = Manifest::decode(&seal(Manifest::KIND, data)) {
+    let kinds = [Manifest::KIND, Manifest::KIND_OF_BACKUP];
+    for manifest in kinds.into_iter().filter_map(|kind| Manifest::decode(&seal(kind, data))) {
         assert!(manifest.restorable_end() <= manifest.summary().offsets.end);
         assert_eq!(Manifest::decode(&manifest.encode()), Some(manifest));
     }

@@ -121,7 +121,19 @@ impl RemoteLogManager {
         if let Some(tokens) = services.store.get().and_then(|store| store.tokens.as_ref()) {
             tokens.set(image.bucket_tokens());
         }
-        let Some(replicas) = services.replicas.upgrade() else { return };
+        self.add_replicas(topics, |partition| is_or_was_tiered(partition) || partition.may_have_backup());
+    }
+
+    /// Gives a task to the replicas of all topics that have objects. Nothing else shows that a topic was compacted, and
+    /// has left a backup.
+    pub(crate) async fn find_former_backups(&self, store: &Store) -> Result<(), TieringError> {
+        self.add_replicas(store.stored_topics().await?.into_iter(), |_| true);
+        Ok(())
+    }
+
+    /// Wakes the tasks of these topics, forgets those of closed replicas, and starts the missing ones.
+    fn add_replicas(&self, topics: impl Iterator<Item = TopicId>, needs_task: impl Fn(&Partition) -> bool) {
+        let Some(replicas) = self.services.replicas.upgrade() else { return };
         for topic in topics {
             let of_topic = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
             let (mut tiered, mut counts) = (self.tiered.lock(), None);
@@ -132,7 +144,7 @@ impl RemoteLogManager {
             });
             closed.for_each(drop);
             for partition in replicas.topic_by_id(topic).iter().flat_map(|hosted| hosted.partitions()) {
-                if is_or_was_tiered(partition) || partition.may_have_backup() {
+                if needs_task(partition) {
                     tiered
                         .entry(partition.key())
                         .or_insert_with(|| self.add(partition, counts.get_or_insert_default()));

@@ -191,6 +191,9 @@ pub struct Manifest {
     pub set_aside: Vec<(RemoteSegment, Epochs)>,
     /// Lets the grace period of these segments outlast their leader. Empty below `dohle.version` 3.
     pub unlisted: Vec<UnlistedSegment>,
+    /// Whether it is the backup of a compacted log. Its segments then have records that the log no longer has, so they
+    /// can never take the place of local ones.
+    pub is_backup: bool,
 }
 
 impl Default for Manifest {
@@ -205,6 +208,7 @@ impl Default for Manifest {
             segments: Vec::new(),
             set_aside: Vec::new(),
             unlisted: Vec::new(),
+            is_backup: false,
         }
     }
 }
@@ -256,6 +260,7 @@ impl Manifest {
             first: self.segments.first().cloned(),
             gap: self.segments_in(self.offsets.clone()).find_map(Result::err),
             is_restorable: self.restorable_end() == self.offsets.end,
+            is_backup: self.is_backup,
         }
     }
 
@@ -293,6 +298,9 @@ impl Manifest {
 
     /// The offset up to which the bucket has the local records of a replica, without a gap.
     pub(crate) fn uploaded_end(&self, log: &LocalLog) -> Offset {
+        if self.is_backup {
+            return log.local_base;
+        }
         let local = log.local_base.max(log.start)..self.common_end(log);
         self.segments_in(local.clone()).find_map(Result::err).map_or(local.end, |gap| gap.start)
     }
@@ -440,6 +448,7 @@ impl Manifest {
         }
         self.offsets = offsets;
         self.segments = segments;
+        self.is_backup = true;
         self.epochs.clear();
         self.adopt_epochs(log);
     }
@@ -449,5 +458,14 @@ impl Manifest {
         self.raise_start(self.offsets.end);
         self.remove_set_aside(|_| true);
         self.offsets = start..start;
+        if std::mem::take(&mut self.is_backup) {
+            // The log has deleted none of these records.
+            self.cleared.clear();
+        }
+    }
+
+    /// Whether a compacted log can be filled from it. A backup whose records have expired still leads to its tails.
+    pub(crate) fn has_backup(&self) -> bool {
+        self.is_backup || !self.segments.is_empty()
     }
 }

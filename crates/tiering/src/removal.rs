@@ -25,6 +25,8 @@ const DELETIONS_MAX: usize = 4;
 pub(crate) enum ManifestChange {
     /// It begins to lead in this epoch. Segments that its log does not share are set aside, and stay listed.
     Claim(LeaderEpoch),
+    /// The same, for a tiered topic that was compacted. Its backup has deleted keys, so it cannot become its history.
+    ClaimAfterBackup(LeaderEpoch),
     /// It begins to lead a compacted partition in this epoch. The backup stays as it is, until another one is complete.
     BackupClaim(LeaderEpoch),
     /// It has uploaded a compacted log anew, with these offsets.
@@ -47,7 +49,7 @@ impl ManifestChange {
             Self::NewBackup(..) => "new-backup",
             Self::Upload(_) => "upload",
             Self::Retention(_) => "remote-retention",
-            Self::RemoteStorageDisabled => "remote-storage-disabled",
+            Self::RemoteStorageDisabled | Self::ClaimAfterBackup(_) => "remote-storage-disabled",
             Self::Sweep => "sweep",
         }
     }
@@ -61,7 +63,7 @@ impl ManifestChange {
             Self::Claim(_) => is_before_start,
             // Segments that were set aside lie beside the log, and expire by their age.
             Self::Retention(retention) => is_before_start || retention.is_old(segment),
-            Self::RemoteStorageDisabled => true,
+            Self::RemoteStorageDisabled | Self::ClaimAfterBackup(_) => true,
         }
     }
 }
@@ -103,7 +105,15 @@ pub(crate) fn change_manifest(
     let mut segments: Vec<RemoteSegment> = manifest.listed().cloned().collect();
     match &change {
         ManifestChange::Claim(epoch) => manifest.fit(log, *epoch),
-        ManifestChange::BackupClaim(epoch) => manifest.leader_epoch = *epoch,
+        ManifestChange::ClaimAfterBackup(epoch) => {
+            manifest.clear(log.start);
+            manifest.fit(log, *epoch);
+        }
+        ManifestChange::BackupClaim(epoch) => {
+            manifest.leader_epoch = *epoch;
+            // The segments of a topic that was tiered begin a backup.
+            manifest.is_backup = manifest.has_backup();
+        }
         ManifestChange::NewBackup(offsets, segments) => manifest.replace(offsets.clone(), segments.clone(), log),
         ManifestChange::Upload(segment) if segment.offsets.start != manifest.offsets.end => {
             let end = manifest.offsets.end;

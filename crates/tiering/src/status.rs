@@ -45,6 +45,8 @@ pub struct RemoteSummary {
     pub gap: Option<Range<Offset>>,
     /// Whether an empty log can continue at the end of the offsets.
     pub is_restorable: bool,
+    /// Whether they are those of a compacted log's backup.
+    pub is_backup: bool,
 }
 
 /// A replica of a topic that is or was tiered, or is compacted. Only a leader knows more than its problem.

@@ -16,8 +16,7 @@ const ACCOUNT: &str = "dohle";
 /// It is made up.
 const ACCOUNT_KEY: &str = "dGhlIGtleSBvZiBhIHN0b3JlIG9uIHRoaXMgbWFjaGluZQ==";
 /// A shared access signature from that key, with which the test creates and lists the container.
-const SIGNATURE: &str =
-    "sv=2019-12-12&ss=b&srt=sco&sp=rwlc&se=2999-01-01T00:00:00Z&sig=xYZ5%2B2s%2BmqC6RNxLNxk%2BvoP60cf3jrUzqsoLUwDKzPw%3D";
+const SIGNATURE: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwlc&se=2999-01-01T00:00:00Z&sig=xYZ5%2B2s%2BmqC6RNxLNxk%2BvoP60cf3jrUzqsoLUwDKzPw%3D";
 
 pub(super) struct Azurite {
     process: Option<Running>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dohle_bucket::simulated::Faults;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+use dohle_seams::Disk;
 use tokio::time::sleep;
 
 use crate::site::records::Content;
@@ -187,6 +188,88 @@ fn setting_selects_the_topics_and_the_others_are_named() {
         assert_eq!(select("_schemas,.*-changelog").await, None);
         wait_for(async || site.manifest(STATE).await.segments.len(), |count| *count == 0).await;
         assert_eq!(site.bucket_status(1, None).await.topics_without_backup, [STATE.0]);
+        assert_eq!(site.read(STATE).await.values(), ["a"]);
+    });
+}
+
+#[test]
+fn tails_count_after_the_last_segment_of_a_backup_has_expired() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        prepare(site).await;
+        site.configure(STATE.0, &[("cleanup.policy", "compact,delete"), ("internal.segment.bytes", "100000")]).await;
+        for keys in [["a", "b"], ["c", "d"]] {
+            site.write(STATE, &keys).await;
+            site.wait_until_uploaded(STATE).await;
+        }
+        until(async || site.delete_records(STATE, 2).await).await;
+        wait_for(async || site.manifest(STATE).await.segments.len(), |count| *count == 0).await;
+        site.replace_disks(STATE, &[3, 2]).await;
+        let log = site.read(STATE).await;
+        assert_eq!((log.values(), log.end), (vec!["c", "d"], 4));
+    });
+}
+
+#[test]
+fn sole_replica_that_has_lost_its_log_after_a_clean_shutdown_asks_the_bucket() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        prepare(site).await;
+        site.place(STATE, &[2]).await;
+        site.write(STATE, &["a", "b"]).await;
+        site.wait_until_uploaded(STATE).await;
+        site.stop(2).await;
+        site.world().disk(2).remove_directory_all("/data/state-0".as_ref()).unwrap();
+        site.start(2).await;
+        assert_eq!(site.read(STATE).await.values(), ["a", "b"]);
+    });
+}
+
+#[test]
+fn quiet_partition_replaces_a_manifest_that_has_vanished() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        prepare(site).await;
+        site.write(STATE, &["a", "b"]).await;
+        site.wait_until_uploaded(STATE).await;
+        site.objects().exempt.set(Some(site.topic_id(STATE.0).await));
+        let bucket = &site.objects().bucket;
+        let key = bucket.keys().into_iter().find(|key| key.ends_with("/manifest")).unwrap();
+        bucket.remove(&key);
+        // The first listing of a leader.
+        sleep(Duration::from_mins(2) + ROUNDS).await;
+        assert!(bucket.content(&key).is_some());
+        site.replace_disks(STATE, &[3, 2]).await;
+        assert_eq!(site.read(STATE).await.values(), ["a", "b"]);
+    });
+}
+
+#[test]
+fn backup_does_not_become_the_history_of_a_tiered_topic() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        prepare(site).await;
+        site.write(STATE, &["deleted", "kept"]).await;
+        site.wait_until_uploaded(STATE).await;
+        site.objects().bucket.set_outage(true);
+        forget(site, 2, "deleted").await;
+        let tiered = [("cleanup.policy", "delete"), ("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
+        site.configure(STATE.0, &tiered).await;
+        sleep(ROUNDS).await;
+        site.objects().bucket.set_outage(false);
+        site.wait_until_uploaded(STATE).await;
+        sleep(ROUNDS).await;
+        assert_eq!(Vec::from_iter(read_state(site).await.into_keys()), ["filler", "kept"]);
+    });
+}
+
+#[test]
+fn backup_ends_although_its_leader_has_not_seen_the_topic_compacted() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        prepare(site).await;
+        site.write(STATE, &["a"]).await;
+        site.wait_until_uploaded(STATE).await;
+        site.objects().bucket.set_outage(true);
+        site.configure(STATE.0, &[("cleanup.policy", "delete")]).await;
+        site.place(STATE, &[4]).await;
+        site.objects().bucket.set_outage(false);
+        wait_for(async || site.manifest(STATE).await.segments.len(), |count| *count == 0).await;
         assert_eq!(site.read(STATE).await.values(), ["a"]);
     });
 }

@@ -139,6 +139,20 @@ fn vanished_tails_are_uploaded_again() {
     });
 }
 
+#[test]
+fn damaged_object_with_tails_is_replaced_and_then_deleted() {
+    simulate_with_bucket(1, QUICK, async |site| {
+        create(site).await;
+        trickle(site, &VALUES).await;
+        let key = tail_keys(site).swap_remove(2);
+        site.objects().bucket.damage(&key);
+        sleep(2 * DAY).await;
+        assert!(!tail_keys(site).contains(&key));
+        site.replace_disks(PARTITION, &[3, 2]).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+    });
+}
+
 /// Lets the partitions of a stopped node continue after the segments of a year, of which one expires each day.
 fn make_up_a_year(site: &Site<'_>, partition_count: i32, topic_id: dohle_model::Uuid) {
     let objects = site.objects();

@@ -27,21 +27,17 @@ impl Partition {
         let reader = self.reader();
         let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
         // Each crash of a sole replica is followed by an unclean election, but it has synced all that it has uploaded.
-        let has_lost_records = self.has_lost_end() || reader.is_unconfirmed() || reader.latest_epoch() < rebuilt_epoch;
-        let may_lack_records = image.replicas.len() > 1 || has_lost_records;
-        image.leader_recovery_state == LeaderRecoveryState::Recovering && may_lack_records && !goes_on_leading
+        let may_lack_records = image.replicas.len() > 1 || reader.latest_epoch() < rebuilt_epoch;
+        let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
+        ((is_unclean && may_lack_records) || self.has_lost_end()) && !goes_on_leading
     }
 
     /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
     /// empty or old log would cut off the later remote records.
     pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
-        let may_be_behind = state.may_be_behind || self.reader().is_half_restored();
-        let asks_bucket = if self.config().remote_storage_enable {
-            may_be_behind || self.reader().is_unconfirmed()
-        } else {
-            may_be_behind && self.may_have_backup()
-        };
-        asks_bucket && state.leader_epoch().0 > 0
+        let may_be_behind = state.may_be_behind || self.reader().is_half_restored() || self.reader().is_unconfirmed();
+        let uses_bucket = self.config().remote_storage_enable || self.may_have_backup();
+        may_be_behind && uses_bucket && state.leader_epoch().0 > 0
     }
 
     /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.

@@ -65,7 +65,6 @@ pub async fn rebuild_manifest(
 ) -> anyhow::Result<()> {
     let source = find(options.from.as_deref(), open_bucket).await?;
     let topic_id = topic_id(&source, &options.topic).await?;
-    refuse_backup(&source, topic_id).await?;
     let generation = source.store().owner().await?.0;
     let claim = BucketClaim { folder: source.folder.clone(), generation, is_read_only: false };
     let store = Store::new(Arc::clone(&source.bucket), claim);
@@ -83,6 +82,10 @@ pub async fn rebuild_manifest(
              --without, and repeat the command"
         )
     })?;
+    manifest.is_backup = is_compacted(&source, topic_id).await || matches!(&former, Some(Some(it)) if it.is_backup);
+    if manifest.is_backup {
+        check_one_backup(&manifest, &redundant)?;
+    }
     match &former {
         None => writeln!(out, "{} is missing.", remote.manifest_key())?,
         Some(None) => writeln!(out, "{} is damaged.", remote.manifest_key())?,
@@ -120,16 +123,22 @@ pub async fn rebuild_manifest(
     Ok(writeln!(terminal.out, "Wrote the manifest. A running leader takes it over by itself.")?)
 }
 
-/// The segments of two backups might fit together by their offsets, and still lack tombstones.
-async fn refuse_backup(source: &Source, topic_id: TopicId) -> anyhow::Result<()> {
-    let Ok((.., image)) = source.metadata().await else { return Ok(()) };
+async fn is_compacted(source: &Source, topic_id: TopicId) -> bool {
+    let Ok((.., image)) = source.metadata().await else { return false };
     let policy = image.topic_by_id(topic_id).and_then(|topic| image.topic_override(&topic.name, "cleanup.policy"));
-    anyhow::ensure!(
-        !policy.is_some_and(|policy| policy.contains("compact")),
-        "the topic is compacted, and a rebuilt manifest might bring back deleted keys. If its leader runs, delete the \
-         manifest, so that it makes a new backup"
-    );
-    Ok(())
+    policy.is_some_and(|policy| policy.contains("compact"))
+}
+
+/// Refuses the segments of several backups, which might fit together by their offsets, and still lack tombstones.
+fn check_one_backup(manifest: &Manifest, redundant: &[SegmentId]) -> anyhow::Result<()> {
+    let overlapping = manifest.segments.iter().filter(|it| it.offsets.start != it.id.base_offset).map(|it| it.id);
+    let Some(first) = overlapping.chain(redundant.iter().copied()).min() else { return Ok(()) };
+    Err(anyhow!(
+        "the topic is compacted, and {first} overlaps another segment, so they belong to several backups, and a mixture \
+         could bring back deleted keys. If the partition's leader runs, delete the manifest, so that it makes a new \
+         backup. Otherwise, find the segment with the first offset that the bucket has received last, and leave out all \
+         that it has received before that one, with --without"
+    ))
 }
 
 async fn topic_id(source: &Source, topic: &str) -> anyhow::Result<TopicId> {

@@ -84,6 +84,7 @@ impl RemotePartition {
                 return Ok(PartitionSurvey { damage: vec![error], ..PartitionSurvey::default() });
             }
         };
+        let is_backup = is_backup || manifest.is_backup;
         // The producers of a backup follow from its batches.
         let state = if is_backup { None } else { Some(finding(self.restorable_state(&manifest).await)?) };
         let (end, snapshot_damage) = match state {
@@ -127,7 +128,7 @@ impl RemotePartition {
             survey.offsets.end = damaged.start.max(offsets.start);
         }
         survey.damage = damage.into_iter().map(|(_, error)| error).collect();
-        if !is_backup || !manifest.segments.is_empty() {
+        if !is_backup || manifest.has_backup() {
             survey.add_tails(&manifest, tails);
         }
         Ok(survey)

@@ -51,6 +51,8 @@ impl Manifest {
     pub const KIND: [u8; 4] = *b"DPM0";
     /// The first bytes of one that has unlisted segments, which 0.2.0 cannot read.
     pub const KIND_WITH_UNLISTED: [u8; 4] = *b"DPM1";
+    /// The first bytes of a backup's manifest, which is otherwise the same as the previous kind.
+    pub const KIND_OF_BACKUP: [u8; 4] = *b"DPB0";
 
     /// The object.
     #[must_use]
@@ -65,7 +67,7 @@ impl Manifest {
             previous.encode(out, segment);
             out.epochs(epochs);
         });
-        if self.unlisted.is_empty() {
+        if self.unlisted.is_empty() && !self.is_backup {
             return seal(Self::KIND, &out.0);
         }
         out.list(&self.unlisted, |out, UnlistedSegment { id, since_ms, stored_bytes }| {
@@ -77,14 +79,15 @@ impl Manifest {
                 (*stored_bytes).into(),
             ]);
         });
-        seal(Self::KIND_WITH_UNLISTED, &out.0)
+        seal(if self.is_backup { Self::KIND_OF_BACKUP } else { Self::KIND_WITH_UNLISTED }, &out.0)
     }
 
     /// Reads the object. `None` if it is damaged.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let has_unlisted = bytes.starts_with(&Self::KIND_WITH_UNLISTED);
-        let mut from = Decoder(unseal(if has_unlisted { Self::KIND_WITH_UNLISTED } else { Self::KIND }, bytes)?);
+        let kinds = [Self::KIND, Self::KIND_WITH_UNLISTED, Self::KIND_OF_BACKUP];
+        let kind = kinds.into_iter().find(|kind| bytes.starts_with(kind))?;
+        let mut from = Decoder(unseal(kind, bytes)?);
         let mut previous = Previous::default();
         let manifest = Self {
             generation: from.number()?,
@@ -95,7 +98,8 @@ impl Manifest {
             epochs: from.epochs()?,
             segments: from.list(|from| previous.decode(from))?,
             set_aside: from.list(|from| Some((previous.decode(from)?, from.epochs()?)))?,
-            unlisted: if has_unlisted { from.list(decode_unlisted)? } else { Vec::new() },
+            unlisted: if kind == Self::KIND { Vec::new() } else { from.list(decode_unlisted)? },
+            is_backup: kind == Self::KIND_OF_BACKUP,
         };
         (from.0.is_empty() && manifest.is_ordered()).then_some(manifest)
     }

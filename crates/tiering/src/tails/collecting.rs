@@ -45,6 +45,7 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
         sleep(pause).await;
         let Some(manager) = manager.upgrade() else { return };
         let Some(store) = manager.writable_store().filter(|_| services.guards_bucket()) else { continue };
+        let found = manager.find_former_backups(&store).await;
         let now_ms = services.environment.clock.now_ms();
         let mut pass = Pass {
             services: &services,
@@ -56,7 +57,7 @@ pub(crate) async fn keep_collecting(manager: Weak<RemoteLogManager>, services: A
             obsolete_ends: BTreeMap::new(),
         };
         drop(manager);
-        let error = pass.run().await.err();
+        let error = pass.run().await.and(found).err();
         failures = if error.is_some() { failures + 1 } else { 0 };
         if let Some(error) = error.as_ref().filter(|_| failures == LASTING_FAILURES) {
             tracing::warn!(%error, "cannot delete temporary copies of records from the bucket; retrying");
@@ -124,8 +125,11 @@ impl Pass<'_> {
     async fn collect(&mut self, key: String, written_ms: i64) -> Result<(), TieringError> {
         let services = self.services;
         let _memory = services.upload_memory.take(OBJECT_BYTES).await;
-        let tails = self.store.tails(&key).await?;
         let is_overdue = written_ms <= self.latest_overdue_ms;
+        let tails = match self.store.tails(&key).await {
+            Err(error @ TieringError::Damaged(_)) => return self.give_up(key, &error, is_overdue).await,
+            tails => tails?,
+        };
         let count = tails.len();
         let mut needed = Vec::new();
         let mut result = Ok(());
@@ -145,6 +149,18 @@ impl Pass<'_> {
             self.store.remove(BucketRemoval::obsolete_tails(key, &needed)).await?;
         }
         result
+    }
+
+    /// Has the records of a damaged object uploaded again, and deletes it once they have had the time for that.
+    async fn give_up(&self, key: String, error: &TieringError, is_overdue: bool) -> Result<(), TieringError> {
+        if self.services.tails.lock().written.remove(&key) {
+            tracing::warn!(%error, "uploading the newest records of all partitions again");
+            self.replicas.values().for_each(|replica| replica.progress.lock().forget_tails());
+        } else if is_overdue {
+            tracing::warn!(%error, "deleting it, because it would only hold up a restore");
+            self.store.remove(BucketRemoval::obsolete_tails(key, &[])).await?;
+        }
+        Ok(())
     }
 
     async fn obsolete_end(&mut self, partition: PartitionKey) -> Result<Offset, TieringError> {

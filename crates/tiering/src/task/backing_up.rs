@@ -63,14 +63,12 @@ impl ReplicaTask {
 
     /// Removes the backup of a topic that is no longer to have one. A restore would take it for a recent one.
     pub(super) async fn end_backup(&self, leadership: &mut Leadership) -> Result<Backlog, TieringError> {
-        // The settings of a rebuilt quorum may be outdated.
-        if self.partition.may_have_stale_limits() {
-            return Ok(Backlog::None);
-        }
         if !leadership.has_claim() && !leadership.is_emptied {
             self.claim_backup(leadership).await?;
         }
-        if !leadership.has_claim() {
+        // The settings of a rebuilt quorum may be outdated, which matters if the backup has more than the log.
+        let may_be_last_copy = matches!(leadership.new_backup, NewBackup::Needed) && !leadership.is_emptied;
+        if !leadership.has_claim() || (may_be_last_copy && self.partition.may_have_stale_limits()) {
             return Ok(Backlog::None);
         }
         if !leadership.is_emptied {
@@ -85,7 +83,11 @@ impl ReplicaTask {
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = self.replica.remote()?.manifest().await?.unzip();
         let manifest = manifest.unwrap_or_default();
-        if leadership.duty != Duty::Backup && manifest.listed().next().is_none() && manifest.unlisted.is_empty() {
+        let has_segments = manifest.listed().next().is_some();
+        let has_garbage = !has_segments && !manifest.unlisted.is_empty();
+        // Only the settings for tiering delete the segments of a tiered log, of which older metadata may know nothing.
+        let is_given_up = has_segments && self.partition.config().remote_log_delete_on_disable;
+        if leadership.duty != Duty::Backup && !(manifest.is_backup || has_garbage || is_given_up) {
             leadership.is_emptied = true;
             return Ok(());
         }

@@ -163,7 +163,8 @@ impl ReplicaTask {
         let began = Instant::now();
         let stored: BTreeSet<SegmentId> = remote.stored_segments().await?.into_iter().collect();
         let permit = self.replica.services.manifests.acquire().await;
-        let (manifest, _) = self.claimed(leadership).await?;
+        // A quiet partition has no other occasion to miss its manifest.
+        let (manifest, _) = self.read_claimed(leadership).await?;
         let mut lacking = manifest.segments.iter().filter(|segment| !stored.contains(&segment.id));
         let missing = lacking.next().map(|first| TieringError::SegmentsMissing {
             count: 1 + lacking.count(),

@@ -152,6 +152,10 @@ impl ReplicaTask {
             return Ok(());
         }
         self.begin_claim(leadership, &manifest)?;
+        if manifest.is_backup {
+            let change = ManifestChange::ClaimAfterBackup(leadership.epoch);
+            return self.write(leadership, manifest, version, change, &log).await;
+        }
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
@@ -198,6 +202,12 @@ impl ReplicaTask {
         if let Some(cached) = cached.and_then(Result::ok).filter(|cached| cached.version == own) {
             return Ok((cached.manifest.clone(), own));
         }
+        self.read_claimed(leadership).await
+    }
+
+    /// Reads that manifest from the bucket. If it has vanished or was replaced, the next round claims the bucket's.
+    pub(super) async fn read_claimed(&self, leadership: &mut Leadership) -> Result<(Manifest, Version), TieringError> {
+        let own = leadership.claim.as_ref().ok_or(TieringError::Outdated)?.version.clone();
         let remote = self.replica.remote()?;
         remote.manifest().await?.filter(|(_, version)| *version == own).ok_or_else(|| {
             leadership.claim = None;

@@ -53,11 +53,7 @@ impl ReplicaTask {
         wait.is_waived =
             self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
         let is_empty = self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored();
-        let filled = match self.asks_bucket(is_empty) {
-            true if self.partition.config().remote_storage_enable => self.continue_after_segments(wait).await,
-            true => self.replace_by_backup(wait).await,
-            false => Ok(()),
-        };
+        let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
         match filled {
             Ok(()) => {}
             // Waiting would not help, and a leader never replaces such a manifest.
@@ -82,11 +78,31 @@ impl ReplicaTask {
             return false;
         }
         // The settings of a restored cluster may select other topics than those of the former one.
-        let claim = services.store.get().map(|store| store.claim());
-        let is_restored = claim.is_some_and(|claim| claim.generation > 0 || claim.is_read_only);
         self.partition.config().remote_storage_enable
             || services.backs_up(&self.partition.topic_partition().topic)
-            || (services.guards_bucket() && is_restored && is_empty)
+            || (self.is_restored() && is_empty)
+    }
+
+    /// Whether the cluster comes from a restore. Its metadata may then be older than the level of the bucket's objects.
+    fn is_restored(&self) -> bool {
+        let claim = self.replica.services.store.get().map(|store| store.claim());
+        claim.is_some_and(|claim| claim.generation > 0 || claim.is_read_only)
+    }
+
+    async fn fill(&self, wait: &mut Wait) -> Result<(), TieringError> {
+        let read = async {
+            let permit = self.replica.services.manifests.acquire().await;
+            Ok((self.read_manifest(wait.epoch).await?, permit))
+        };
+        let (manifest, permit) = wait.limit(read).await?;
+        // The topic may have become a tiered one after its leader has last written the manifest.
+        if manifest.is_backup || !self.partition.config().remote_storage_enable {
+            drop(permit);
+            return self.replace_by_backup(wait, &manifest).await;
+        }
+        let state = wait.limit(self.remote_state(&manifest)).await?;
+        drop((manifest, permit));
+        self.continue_after_segments(wait, state).await
     }
 
     /// The caller holds a permit for it.
@@ -105,9 +121,8 @@ impl ReplicaTask {
         if manifest.leader_epoch > epoch { Err(TieringError::LaterLeader(manifest.leader_epoch)) } else { Ok(manifest) }
     }
 
-    async fn continue_after_segments(&self, wait: &Wait) -> Result<(), TieringError> {
+    async fn continue_after_segments(&self, wait: &Wait, state: Option<LogState>) -> Result<(), TieringError> {
         let reader = self.partition.reader();
-        let state = wait.limit(self.remote_state(wait.epoch)).await?;
         let own_end = self.log_end();
         let state = state.filter(|state| state.offset >= own_end.offset);
         let end = state.as_ref().map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
@@ -121,14 +136,12 @@ impl ReplicaTask {
     }
 
     /// Returns the state after the remote segments if they continue the log.
-    async fn remote_state(&self, epoch: LeaderEpoch) -> Result<Option<LogState>, TieringError> {
-        let _permit = self.replica.services.manifests.acquire().await;
-        let manifest = self.read_manifest(epoch).await?;
+    async fn remote_state(&self, manifest: &Manifest) -> Result<Option<LogState>, TieringError> {
         let log = LocalLog::of(self.partition.reader());
         if !self.partition.reader().is_unconfirmed() && !manifest.continues(&log) {
             return Ok(None);
         }
-        let (mut state, damage) = self.replica.remote()?.restorable_state(&manifest).await?;
+        let (mut state, damage) = self.replica.remote()?.restorable_state(manifest).await?;
         if let Some(error) = damage {
             tracing::error!(
                 topic_partition = %self.partition.topic_partition(),
@@ -141,23 +154,21 @@ impl ReplicaTask {
         Ok(Some(state))
     }
 
-    async fn replace_by_backup(&self, wait: &mut Wait) -> Result<(), TieringError> {
+    async fn replace_by_backup(&self, wait: &mut Wait, manifest: &Manifest) -> Result<(), TieringError> {
+        if !manifest.has_backup() {
+            return Ok(());
+        }
         let topic_partition = self.partition.topic_partition();
-        let read = async {
-            let _permit = self.replica.services.manifests.acquire().await;
-            self.read_manifest(wait.epoch).await
-        };
-        let manifest = wait.limit(read).await?;
-        let Some(first) = manifest.segments.first() else { return Ok(()) };
+        let first = manifest.segments.first().map(|segment| segment.id);
         let end = self.log_end();
         if end.offset < manifest.offsets.end && manifest.agrees_at(end.offset.plus(-1), end.epoch) {
-            if wait.backup != Some(first.id) {
+            if first.is_none() || wait.backup != first {
                 let size_bytes = manifest.summary().size_bytes;
                 tracing::info!(%topic_partition, size_bytes, "downloading the backup of a compacted log");
                 self.restart(wait.epoch, RestoredStart::At(manifest.offsets.start)).await?;
-                wait.backup = Some(first.id);
+                wait.backup = first;
             }
-            match self.append_backup(wait.epoch, &manifest).await {
+            match self.append_backup(wait.epoch, manifest).await {
                 // Passing over the object might bring back deleted keys and aborted records.
                 Err(error) if error.is_damage() => tracing::error!(
                     %topic_partition,
@@ -205,7 +216,7 @@ impl ReplicaTask {
 
     async fn tails_after(&self, end: LogEnd, epoch: LeaderEpoch) -> Result<Vec<Tail>, TieringError> {
         let services = &self.replica.services;
-        if !services.guards_bucket() {
+        if !services.guards_bucket() && !self.is_restored() {
             return Ok(Vec::new());
         }
         let mut tails = services.tail_requests.gather(self.replica.key, end.offset).await?;

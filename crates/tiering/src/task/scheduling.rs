@@ -75,7 +75,7 @@ impl ReplicaTask {
         let has_copy_lag = duty == Duty::Tiering && self.partition.config().delays_remote_copy();
         let age_max = services.config().copy_max_age.filter(|_| !has_copy_lag);
         // The tails of a former backup must not pass for a new one, so each begins with a segment.
-        let can_be_continued = summary.is_restorable && (duty == Duty::Tiering || summary.segment_count > 0);
+        let can_be_continued = summary.is_restorable && (duty == Duty::Tiering || summary.is_backup);
         let is_small = reader.local_tail(summary.offsets.end).size_bytes < TAIL_BYTES_MAX;
         let is_fit = age_max.is_some() && services.guards_bucket() && can_be_continued && is_small;
 
