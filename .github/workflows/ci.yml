@@ -52,6 +52,28 @@ jobs:
           generate-run-shell: false
       - run: .ci/run
 
+  # Nobody has seen this job run, so its failure does not fail the workflow yet.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    continue-on-error: true
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal
+      - run: cargo +1.95 build --locked --profile quick --package dohle
+      - name: Produce and consume across a failover
+        run: |
+          PATH=$PWD/target/quick:$PATH
+          # shellcheck disable=SC2016
+          dohle dev --nodes 3 --topic orders -- sh -ec '
+              dohle dev kill 2
+              echo tea | dohle kafka-console-producer --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic orders
+              dohle dev start 2
+              dohle kafka-console-consumer --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic orders --from-beginning \
+                  --max-messages 1 --timeout-ms 60000 | grep -x tea'
+
   packages:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
     needs: checks

@@ -1,36 +1,17 @@
 //! The metrics that the operating system keeps of a process.
 
-use dohle_broker::metrics::{
-    BUILD_INFO, DISK_READ, DISK_WRITTEN, PROCESS_CPU, PROCESS_MEMORY, PROCESS_OPEN_FILES, PROCESS_OPEN_FILES_MAX,
-    PROCESS_START, PROCESS_VIRTUAL_MEMORY, Values,
-};
-use procfs::process::{LimitValue, Process};
-use procfs::{ProcResult, boot_time_secs, page_size, ticks_per_second};
+#[cfg(target_os = "linux")]
+mod linux;
+
+use dohle_broker::metrics::{BUILD_INFO, Values};
 
 use crate::version::{VERSION, commit};
 
 /// Adds the metrics of this process. Those that the system does not show are left out.
 pub(crate) fn read(values: &mut Values) {
     values.all(&BUILD_INFO, [([VERSION.to_owned(), commit().to_owned()], 1)]);
-    if let Err(error) = Process::myself().and_then(|process| read_process(values, &process)) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = linux::read(values) {
         tracing::debug!(%error, "cannot read all metrics of the process");
     }
-}
-
-fn read_process(values: &mut Values, process: &Process) -> ProcResult<()> {
-    let statistics = process.stat()?;
-    let seconds = |ticks: u64| std::time::Duration::from_millis(ticks * 1000 / ticks_per_second());
-    values.set(&PROCESS_CPU, seconds(statistics.utime + statistics.stime));
-    values.set(&PROCESS_VIRTUAL_MEMORY, statistics.vsize);
-    values.set(&PROCESS_MEMORY, statistics.rss * page_size());
-    values.set(&PROCESS_START, boot_time_secs()? + seconds(statistics.starttime).as_secs());
-    values.set(&PROCESS_OPEN_FILES, process.fd_count()?);
-    if let LimitValue::Value(limit) = process.limits()?.max_open_files.soft_limit {
-        values.set(&PROCESS_OPEN_FILES_MAX, limit);
-    }
-    // Containers may forbid this one.
-    let transferred = process.io()?;
-    values.set(&DISK_READ, transferred.read_bytes);
-    values.set(&DISK_WRITTEN, transferred.write_bytes);
-    Ok(())
 }

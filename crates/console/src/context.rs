@@ -34,8 +34,7 @@ impl Context {
             .worker_threads(1)
             .thread_name("dohle-search")
             .on_thread_start(|| {
-                // On Linux, this concerns only the calling thread.
-                if let Err(error) = rustix::process::nice(SEARCH_NICENESS) {
+                if let Err(error) = dohle_seams::os::lower_thread_priority(SEARCH_NICENESS) {
                     tracing::debug!(%error, "cannot lower the priority of searches");
                 }
             })

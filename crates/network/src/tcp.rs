@@ -4,14 +4,15 @@ use std::fmt;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, BytesMut};
-use dohle_seams::DiskFile;
+use dohle_seams::{DiskFile, os};
 use futures_util::future::BoxFuture;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sockopt};
+use rustix::net::sockopt;
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -236,10 +237,11 @@ impl ByteStream for TcpByteStream {
     }
 
     fn fix_buffer_size(&mut self, buffer: SocketBuffer, size_bytes: usize) {
-        // Linux doubles the number. The caller sees a failure in the size.
+        let option = os::socket_buffer_option(size_bytes);
+        // The caller sees a failure in the size.
         let _ = match buffer {
-            SocketBuffer::Receive => sockopt::set_socket_recv_buffer_size(&self.stream, size_bytes / 2),
-            SocketBuffer::Send => sockopt::set_socket_send_buffer_size(&self.stream, size_bytes / 2),
+            SocketBuffer::Receive => sockopt::set_socket_recv_buffer_size(&self.stream, option),
+            SocketBuffer::Send => sockopt::set_socket_send_buffer_size(&self.stream, option),
         };
     }
 
@@ -249,14 +251,8 @@ impl ByteStream for TcpByteStream {
         parts: &[IoSlice<'_>],
         following: WriteHint,
     ) -> Poll<io::Result<usize>> {
-        let flags = match following {
-            WriteHint::Flush => SendFlags::NOSIGNAL,
-            WriteHint::More => SendFlags::NOSIGNAL | SendFlags::MORE,
-        };
-        self.poll_writing(context, |stream| match parts {
-            [part] => rustix::net::send(stream, part, flags),
-            parts => rustix::net::sendmsg(stream, parts, &mut SendAncillaryBuffer::default(), flags),
-        })
+        let has_more = matches!(following, WriteHint::More);
+        self.poll_writing(context, |stream| os::send(stream.as_fd(), parts, has_more))
     }
 
     fn poll_send_region(
@@ -267,10 +263,7 @@ impl ByteStream for TcpByteStream {
         size_bytes: usize,
     ) -> Poll<io::Result<Option<usize>>> {
         let Some(descriptor) = file.region_fd() else { return Poll::Ready(Ok(None)) };
-        self.poll_writing(context, |stream| {
-            let mut position = position;
-            rustix::fs::sendfile(stream, descriptor, Some(&mut position), size_bytes)
-        })
-        .map_ok(Some)
+        self.poll_writing(context, |stream| os::send_file(stream.as_fd(), descriptor, position, size_bytes))
+            .map_ok(Some)
     }
 }

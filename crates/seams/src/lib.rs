@@ -10,6 +10,7 @@ pub mod disk;
 pub mod disk_progress;
 pub mod live;
 pub mod offload;
+pub mod os;
 pub mod randomness;
 pub mod simulated;
 pub mod workers;

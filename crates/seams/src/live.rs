@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -12,11 +11,10 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
-use rustix::io::ReadWriteFlags;
+use rustix::fs::FlockOperation;
 
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
-use crate::{Environment, Offload, Randomness, WallClock};
+use crate::{Environment, Offload, Randomness, WallClock, os};
 
 impl Environment {
     /// Creates the production environment. `data` runs connections; `control` runs the quorum and lifecycle.
@@ -82,11 +80,7 @@ fn lock_file(file: &fs::File) -> io::Result<()> {
         Err(rustix::io::Errno::ACCESS) => return Err(io::ErrorKind::WouldBlock.into()),
         other => other?,
     }
-    // NFS clients implement `flock` with the other kind of lock, which would conflict with the one just acquired.
-    if rustix::fs::fstatfs(file)?.f_type != rustix::fs::NFS_SUPER_MAGIC {
-        rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)?;
-    }
-    Ok(())
+    os::add_flock(file)
 }
 
 impl DiskFile for LiveFile {
@@ -134,22 +128,14 @@ impl DiskFile for LiveFile {
     }
 
     fn read_in_memory(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        read_fully(buffer, position, |rest, at| {
-            match rustix::io::preadv2(&self.0, &mut [IoSliceMut::new(rest)], at, ReadWriteFlags::NOWAIT) {
-                // The file system does not support this, or an emulator such as QEMU lacks the call.
-                Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => self.0.read_at(rest, at),
-                other => other.map_err(io::Error::from),
-            }
-        })
+        read_fully(buffer, position, |rest, at| os::read_cached(&self.0, rest, at))
     }
 
     fn read_past_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let flags = rustix::fs::fcntl_getfl(&self.0)?;
-        let direct = rustix::fs::fcntl_setfl(&self.0, flags | OFlags::DIRECT).map_err(io::Error::from);
-        match direct.and_then(|()| read_aligned(&self.0, buffer, position)) {
+        match os::bypass_cache(&self.0, true).and_then(|()| read_aligned(&self.0, buffer, position)) {
             // The file system does not support this, or has larger blocks.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                rustix::fs::fcntl_setfl(&self.0, flags - OFlags::DIRECT)?;
+                os::bypass_cache(&self.0, false)?;
                 self.read_at(buffer, position)
             }
             read => read,
@@ -176,28 +162,17 @@ impl DiskFile for LiveFile {
     }
 
     fn reserve(&self, from: u64, to: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(&self.0, FallocateFlags::KEEP_SIZE, from, to.saturating_sub(from)) {
-            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        os::reserve(&self.0, from, to.saturating_sub(from))
     }
 
     fn is_in_memory(&self, position: u64, size_bytes: usize) -> bool {
-        probes(position, size_bytes).skip(1).all(|at| {
-            let mut byte = [0];
-            let read = rustix::io::preadv2(&self.0, &mut [IoSliceMut::new(&mut byte)], at, ReadWriteFlags::NOWAIT);
-            // Other errors do not mean that the data is not cached: the file system may not support this.
-            !matches!(read, Err(rustix::io::Errno::AGAIN))
-        })
+        probes(position, size_bytes).skip(1).all(|at| os::may_be_cached(&self.0, at))
     }
 
     fn load(&self, position: u64, size_bytes: usize) -> io::Result<()> {
         // Request a few pieces ahead of the one being read, so that the disk is never idle. Requesting the whole region
-        // at once would keep a CPU in the kernel for milliseconds. If the kernel ignores the advice, it still reads
-        // ahead by itself.
-        let ask = |at: u64| {
-            let _ = rustix::fs::fadvise(&self.0, at, NonZeroU64::new(PROBE_BYTES as u64), Advice::WillNeed);
-        };
+        // at once would keep a CPU in the kernel for milliseconds.
+        let ask = |at: u64| os::read_ahead(&self.0, at, PROBE_BYTES as u64);
         let ahead = LOADED_AHEAD * PROBE_BYTES as u64;
         (0..LOADED_AHEAD).for_each(|piece| ask(position + piece * PROBE_BYTES as u64));
         for at in probes(position, size_bytes) {
@@ -208,7 +183,7 @@ impl DiskFile for LiveFile {
     }
 
     fn region_fd(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        (!os::is_portable()).then(|| self.0.as_fd())
     }
 }
 
@@ -388,8 +363,7 @@ impl Randomness for LiveRandomness {
     fn fill(&self, bytes: &mut [u8]) {
         let mut filled = 0;
         while filled < bytes.len() {
-            filled += retry(|| rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty()))
-                .expect("the kernel provides random bytes");
+            filled += os::read_random(&mut bytes[filled..]).expect("the kernel provides random bytes");
         }
     }
 }
@@ -537,7 +511,7 @@ mod tests {
         let file = LiveDisk.open(&directory.join("file"), OpenMode::CreateOrOpen).unwrap();
         file.write_vectored_at(&[IoSlice::new(&vec![7; 3 * PROBE_BYTES])], 0).unwrap();
         file.sync().unwrap();
-        rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
+        rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, rustix::fs::Advice::DontNeed).unwrap();
         file.load(100, 3 * PROBE_BYTES - 100).unwrap();
         assert!(file.is_in_memory(100, 3 * PROBE_BYTES - 100));
         let beyond = file.load(3 * PROBE_BYTES as u64 - 1, 1000).unwrap_err();
@@ -552,7 +526,7 @@ mod tests {
         file.write_vectored_at(&[IoSlice::new(&large)], 0).unwrap();
         file.sync().unwrap();
         let refusal = (0..10).find_map(|_| {
-            rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
+            rustix::fs::fadvise(file.region_fd().unwrap(), 0, None, rustix::fs::Advice::DontNeed).unwrap();
             file.read_in_memory(&mut large, 0).err()
         });
         assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::WouldBlock));

@@ -16,7 +16,6 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::thread::Pid;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -57,7 +56,7 @@ pub struct Workers {
 #[repr(align(64))]
 struct Worker {
     all: Arc<Workers>,
-    thread: Pid,
+    thread: i32,
     /// Counts the beginnings and ends of calls, so it is odd during one. Only the thread itself changes it.
     calls: AtomicU64,
 }

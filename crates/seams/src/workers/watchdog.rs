@@ -114,7 +114,7 @@ impl DataRuntime {
 }
 
 pub(super) fn register(all: &Arc<Workers>) {
-    let worker = Arc::new(Worker { all: Arc::clone(all), thread: rustix::thread::gettid(), calls: AtomicU64::new(0) });
+    let worker = Arc::new(Worker { all: Arc::clone(all), thread: crate::os::thread_id(), calls: AtomicU64::new(0) });
     let mut threads = all.threads.lock();
     threads.retain(|thread| thread.strong_count() > 0);
     threads.push(Arc::downgrade(&worker));
@@ -267,7 +267,7 @@ impl Watchdog {
     fn positions(&self) -> BTreeSet<Position> {
         let threads = self.workers.threads.lock();
         let workers = threads.iter().filter_map(std::sync::Weak::upgrade);
-        workers.map(|worker| (worker.thread.as_raw_pid(), worker.calls.load(Ordering::SeqCst))).collect()
+        workers.map(|worker| (worker.thread, worker.calls.load(Ordering::SeqCst))).collect()
     }
 }
 
@@ -277,6 +277,5 @@ fn is_in_call((_, calls): &Position) -> bool {
 
 /// Whether a thread is running or ready to. On a busy machine, a call takes long without any fault of the disk.
 fn waits_for_processor(thread: i32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" R"))
+    crate::os::is_runnable(thread)
 }

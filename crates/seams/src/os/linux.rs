@@ -1,0 +1,101 @@
+//! The calls of Linux. The parent module describes them.
+#![expect(clippy::disallowed_methods, reason = "this module implements the abstractions of the operating system")]
+
+use std::fs::File;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::num::NonZeroU64;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::FileExt;
+
+use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
+use rustix::io::{Errno, ReadWriteFlags, retry_on_intr};
+use rustix::net::{SendAncillaryBuffer, SendFlags};
+use rustix::process::Signal;
+use rustix::rand::GetRandomFlags;
+
+pub(super) fn add_flock(file: &File) -> io::Result<()> {
+    // NFS clients implement `flock` with the other kind of lock, which would conflict with the one that the file has.
+    if rustix::fs::fstatfs(file)?.f_type != rustix::fs::NFS_SUPER_MAGIC {
+        rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)?;
+    }
+    Ok(())
+}
+
+#[inline]
+pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    match rustix::io::preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+        // The file system does not support this, or an emulator such as QEMU lacks the call.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.read_at(buffer, position),
+        other => other.map_err(io::Error::from),
+    }
+}
+
+#[inline]
+pub(super) fn may_be_cached(file: &File, position: u64) -> bool {
+    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut [0])], position, ReadWriteFlags::NOWAIT);
+    // Other errors do not mean that the data is not cached: the file system may not support this.
+    !matches!(read, Err(Errno::AGAIN))
+}
+
+pub(super) fn bypass_cache(file: &File, is_bypassed: bool) -> io::Result<()> {
+    let mut flags = rustix::fs::fcntl_getfl(file)?;
+    flags.set(OFlags::DIRECT, is_bypassed);
+    Ok(rustix::fs::fcntl_setfl(file, flags)?)
+}
+
+pub(super) fn reserve(file: &File, position: u64, size_bytes: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, position, size_bytes) {
+        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) fn read_ahead(file: &File, position: u64, size_bytes: u64) {
+    // If the kernel ignores the advice, it still reads ahead by itself.
+    let _ = rustix::fs::fadvise(file, position, NonZeroU64::new(size_bytes), Advice::WillNeed);
+}
+
+pub(super) fn read_random(bytes: &mut [u8]) -> io::Result<usize> {
+    Ok(retry_on_intr(|| rustix::rand::getrandom(&mut *bytes, GetRandomFlags::empty()))?)
+}
+
+pub(super) fn thread_id() -> i32 {
+    rustix::thread::gettid().as_raw_pid()
+}
+
+pub(super) fn is_runnable(thread_id: i32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).unwrap_or_default();
+    stat.rsplit_once(')').is_some_and(|(_, rest)| rest.starts_with(" R"))
+}
+
+pub(super) fn lower_thread_priority(niceness: i32) -> io::Result<()> {
+    rustix::process::nice(niceness)?;
+    Ok(())
+}
+
+pub(super) fn use_small_pages() -> io::Result<()> {
+    Ok(rustix::thread::disable_transparent_huge_pages(true)?)
+}
+
+pub(super) fn end_with_parent() -> io::Result<()> {
+    Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
+}
+
+#[inline]
+pub(super) fn send(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>], has_more: bool) -> rustix::io::Result<usize> {
+    let flags = if has_more { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+    match parts {
+        [part] => rustix::net::send(socket, part, flags),
+        parts => rustix::net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), flags),
+    }
+}
+
+#[inline]
+pub(super) fn send_file(
+    socket: BorrowedFd<'_>,
+    file: BorrowedFd<'_>,
+    mut position: u64,
+    size_bytes: usize,
+) -> rustix::io::Result<usize> {
+    rustix::fs::sendfile(socket, file, Some(&mut position), size_bytes)
+}
