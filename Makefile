@@ -112,7 +112,7 @@ quick: prerequisites ## Build the broker of `make run` without starting it
 run: quick ## Start a broker on localhost:9092 with its data in ./data
 	exec "$(DOHLE)" server $(ARGS)
 
-package: build ## Build a Debian package, a tarball and the context of a container image (ARCH=aarch64 for ARM)
+package: build ## Build a Debian package, a tarball, a wheel, an npm package and the context of a container image (ARCH=aarch64 for ARM)
 	@scripts/package "$(DIST)" "$(PACKAGES)"
 
 .PHONY: test-package
@@ -134,6 +134,13 @@ test: setup-clients quick ## Run the tests, with librdkafka and the newest Java 
 
 test-checked: setup-clients ## Run the tests with a broker and tools that check for overflows and debug assertions (FILTER, LONG, FAMILIES)
 	DOHLE_BIN="$(CARGO_TARGET_DIR)/debug/dohle" $(SELECTION) scripts/test $(FILTER)
+
+.PHONY: test-portable check-macos
+test-portable: setup-clients quick ## Run the suite with the fallbacks that other systems use for the calls of Linux (FILTER)
+	DOHLE_PORTABLE=1 DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" $(SELECTION) scripts/test $(FILTER)
+
+check-macos: prerequisites ## Check on Linux that the binary compiles for macOS on Apple silicon (needs micromamba)
+	scripts/check-macos
 
 SIMULATE = PLAN="$(abspath $(PLAN))" SEED=$(SEED) SEEDS=$(SEEDS) FROM=$(FROM) cargo test --locked --config profile.dev.opt-level=1 \
 	--workspace --test cluster -- --ignored --nocapture --exact

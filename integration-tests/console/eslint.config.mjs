@@ -1,12 +1,15 @@
-// The rules for the console's scripts and for its tests. scripts/lint runs ESLint in the root of the checkout.
+// The rules for the console's scripts and tests, and the npm package. scripts/lint runs ESLint in the root of the checkout.
 
 import js from '@eslint/js'
 import { defineConfig } from 'eslint/config'
 import typescript from 'typescript-eslint'
 
-export default defineConfig({ ignores: ['**/eslint.config.mjs'] }, js.configs.recommended, typescript.configs.base, {
+export default defineConfig({ ignores: ['**/eslint.config.mjs', '**/*.d.ts'] }, js.configs.recommended, typescript.configs.base, {
   languageOptions: {
-    parserOptions: { project: ['./tsconfig.json', './tsconfig.assets.json'], tsconfigRootDir: import.meta.dirname }
+    parserOptions: {
+      project: ['./tsconfig.json', './tsconfig.assets.json', '../../packaging/npm/tsconfig.json'],
+      tsconfigRootDir: import.meta.dirname
+    }
   },
   rules: {
     // The type checker knows which names a browser and Node.js define.

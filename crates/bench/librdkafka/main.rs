@@ -4,6 +4,7 @@ mod applications;
 mod consume;
 mod pause;
 mod produce;
+mod round_trip;
 
 use std::io::Write;
 use std::time::Duration;
@@ -31,6 +32,12 @@ enum Task {
     /// Produce slowly to partition 0 until the standard input ends, and report the longest time without an
     /// acknowledgement. Prints a line as soon as the producer has settled.
     Pause { bootstrap: String, topic: String },
+    /// Produce one record, and consume it in a group.
+    RoundTrip {
+        topic: String,
+        #[arg(env = "KAFKA_BOOTSTRAP_SERVERS")]
+        bootstrap: String,
+    },
     /// Run producers and consumer groups as the standard input commands, and print a line for each consumed record.
     Applications,
 }
@@ -53,6 +60,7 @@ fn main() -> Result<()> {
         Task::Produce { records, compression } => produce::produce(&records, &compression)?,
         Task::Consume(records) => consume::consume(&records)?,
         Task::Pause { bootstrap, topic } => pause::longest_pause(&bootstrap, &topic)?,
+        Task::RoundTrip { topic, bootstrap } => round_trip::round_trip(&bootstrap, &topic)?,
         Task::Applications => return applications::run(),
     };
     writeln!(std::io::stdout(), "{report}").context("print the report")

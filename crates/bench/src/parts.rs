@@ -9,7 +9,7 @@ pub(crate) enum Part {
     Production,
     /// Kafka's Java tools and librdkafka, on one node.
     Clients,
-    /// Start, idling and shutdown.
+    /// Start, idling and shutdown, and a cluster for one test.
     Start,
     /// The same clients and raw requests, on three nodes.
     Cluster,
@@ -37,7 +37,7 @@ impl Part {
         match self {
             Self::Production => &[32],
             Self::Clients => &[27, 20],
-            Self::Start => &[18],
+            Self::Start => &[18, 37],
             // Row 8 restarts a broker, which is cold afterwards.
             Self::Cluster => &[28, 29, 8],
             Self::Failover => &[30],

@@ -104,7 +104,7 @@ impl Slot {
             Role::Floor => spec.floor,
             Role::Peer | Role::Kafka if spec.only_dohle || !spec.own_settings.is_empty() => false,
             // The command of another broker starts a single server with a single listener.
-            Role::Peer => !spec.cluster && !spec.tls,
+            Role::Peer => !spec.cluster && !spec.tls && !spec.own_nodes,
             Role::Ours | Role::Kafka => true,
         }
     }

@@ -11,7 +11,7 @@ use dohle_storage::StorageCommand;
 /// A broker for Kafka clients: one binary, no JVM.
 ///
 /// `dohle server` without options starts a node on localhost:9092 with its data in ./data, and logs the address of
-/// its web console.
+/// its web console. `dohle dev` starts a cluster for tests, and keeps nothing.
 #[derive(Debug, Parser)]
 #[command(name = "dohle", version = crate::version::description(), arg_required_else_help = true, after_help = tools())]
 pub(crate) struct CommandLine {
@@ -23,6 +23,7 @@ pub(crate) struct CommandLine {
 pub(crate) enum Command {
     /// Start a node
     Server(ServerOptions),
+    Dev(crate::dev::DevOptions),
     /// Show the state of a cluster; fails if something is wrong with it
     Status(StatusOptions),
     CheckJoin(crate::check_join::CheckJoinOptions),
@@ -56,6 +57,12 @@ pub(crate) enum Command {
     FileProperties {
         /// The file
         file: PathBuf,
+    },
+    /// Accept connections and close them, for the image's zookeeper-server-start
+    #[command(hide = true)]
+    OpenPort {
+        /// The port
+        port: u16,
     },
 }
 
@@ -131,6 +138,12 @@ fn advice(error: &clap::Error, arguments: &[OsString]) -> Option<&'static str> {
         ("server", "-d" | "--daemon") => "a node runs in the foreground: leave the rest to a service manager",
         ("server", name) if name.contains('.') => "set a property with '--override NAME=VALUE'",
         ("server", _) => return None,
+        ("dev", "--listen" | "--host" | "--address") => "the nodes listen on loopback; set their port with '--port'",
+        ("dev", "--topics") => "repeat '--topic NAME' for each topic",
+        ("dev", "--brokers") => "set the number of nodes with '--nodes'",
+        ("dev", "--config" | "-c") => "set each property with '--override NAME=VALUE'",
+        ("dev", name) if !name.starts_with('-') => "put '--' before a command to run",
+        ("dev", _) => return None,
         ("console", "--port" | "--host" | "--address") => "set the address with '--listen HOST:PORT'",
         ("console", _) if is_file => "name the file of a client with '--command-config FILE'",
         ("console", name) if name.contains(':') => "name the cluster with '--bootstrap-server HOST:PORT'",

@@ -9,9 +9,11 @@ use dohle_seams::Disk;
 use dohle_security::jaas::JavaOptions;
 
 use crate::command_line::ServerOptions;
-use crate::{cgroup, jaas_file};
+use crate::jaas_file;
 
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
+/// The usual file system of macOS ignores case.
+const IGNORES_CASE: &str = "log.dirs.ignore.case";
 
 /// Reads a configuration file.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> anyhow::Result<Settings> {
@@ -77,8 +79,12 @@ pub(crate) fn load(disk: &dyn Disk, options: &ServerOptions) -> anyhow::Result<(
     for text in &options.overrides {
         settings.set_override(text)?;
     }
-    if let Some(limit_bytes) = cgroup::memory_limit() {
+    #[cfg(target_os = "linux")]
+    if let Some(limit_bytes) = crate::cgroup::memory_limit() {
         settings.set_memory_limit(limit_bytes);
+    }
+    if cfg!(target_os = "macos") && settings.get(IGNORES_CASE).is_none() {
+        settings.set(IGNORES_CASE, "true", Origin::BuiltIn);
     }
     complete(&mut settings, disk)?;
     Ok(ServerConfig::resolve(&settings)?)

@@ -1,4 +1,4 @@
-//! Formats the empty log directories of a node with `controller.quorum.founders`.
+//! Formats the empty log directories of a node with `controller.quorum.founders`, and those of `dohle dev`.
 
 use std::path::PathBuf;
 
@@ -17,11 +17,30 @@ pub(crate) fn format(disk: &dyn Disk, config: &ServerConfig, file: Option<&PathB
     if !formatted.is_empty() {
         tracing::warn!(directory = %first.display(), "a log directory is empty, but others are not: it counts as a new disk");
     }
+    format_as(config, cluster_id, file, Voters::Unknown)
+}
+
+/// Where a formatted node finds the voters of the quorum.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Voters {
+    /// In `controller.quorum.voters`.
+    Static,
+    /// It learns them from the cluster.
+    Unknown,
+}
+
+/// Formats those log directories that are not formatted yet. `file` is the one that `config` comes from.
+pub(crate) fn format_as(
+    config: &ServerConfig,
+    cluster_id: &str,
+    file: Option<&PathBuf>,
+    voters: Voters,
+) -> anyhow::Result<()> {
     let options = FormatOptions {
         config: file.cloned().unwrap_or_default(),
         cluster_id: cluster_id.to_owned(),
         ignore_formatted: true,
-        no_initial_controllers: true,
+        no_initial_controllers: voters == Voters::Unknown,
         standalone: false,
         initial_controllers: None,
         release_version: None,

@@ -7,11 +7,13 @@
 
 mod advertised_names;
 mod allocator;
+#[cfg(target_os = "linux")]
 mod cgroup;
 mod check_join;
 mod command_line;
 mod configuration;
 mod console;
+mod dev;
 mod empty_directories;
 mod former_loggers;
 mod jaas_file;
@@ -21,6 +23,7 @@ mod logging;
 mod machine;
 mod mirror_security;
 mod monitoring;
+mod open_port;
 mod process_metrics;
 mod restore;
 mod server;
@@ -76,6 +79,7 @@ pub fn main(commit: &'static str) -> ExitCode {
     let _flush = log_queue::FinalFlush;
     let result = match &command_line.command {
         Command::Server(options) => server::run(options, started),
+        Command::Dev(options) => dev::run(options, started),
         Command::Status(options) => status::run(options, &mut std::io::stdout().lock()),
         Command::CheckJoin(options) => check_join::run(options, &mut std::io::stdout().lock()),
         Command::Rebalance(options) => Ok(dohle_tools::rebalance(options)),
@@ -95,6 +99,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::FileProperties { file } => {
             configuration::print_file(&LiveDisk, file, &mut std::io::stdout().lock()).map(|()| ExitCode::SUCCESS)
         }
+        Command::OpenPort { port } => open_port::run(*port),
         Command::Recover(RecoverCommand::Topics(options)) => Ok(dohle_tools::stray_topics(options)),
         Command::Recover(RecoverCommand::Check(options)) => Ok(dohle_tools::check_replicas(options)),
         Command::Recover(RecoverCommand::AcceptLoss(options)) => Ok(dohle_tools::accept_loss(options)),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use dohle_broker::{Loggers, Node, NodeOptions};
-use dohle_config::ServerConfig;
+use dohle_config::{AdvertisedAddress, ServerConfig};
 use dohle_quorum::MetadataLogStore;
 use dohle_quorum_rocksdb::RocksDbStore;
 use dohle_seams::live::{LiveDisk, LiveRandomness};
@@ -38,6 +38,9 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(6 * 60);
 /// The pause between attempts to open the metadata store on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
+/// `OPEN_MAX` of macOS.
+const OPEN_FILES_OF_MACOS: u64 = 10_240;
+
 /// Everything needed to start the node.
 pub(crate) struct StartParameters {
     pub(crate) config: ServerConfig,
@@ -49,8 +52,9 @@ pub(crate) struct StartParameters {
 }
 
 pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<ExitCode> {
-    // Before the first thread, which logging starts.
-    let small_pages = use_small_pages();
+    // Pages of 2 MiB would waste most of the memory of a mostly idle node, whose bulk data is in the page cache. This
+    // comes before the first thread, which logging starts.
+    let small_pages = dohle_seams::os::use_small_pages();
     let loggers = logging::start()?;
     if let Err(error) = small_pages {
         tracing::debug!(%error, "cannot disable huge pages");
@@ -113,20 +117,16 @@ fn control_runtime() -> io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(1).thread_name("dohle-control").enable_all().build()
 }
 
-/// Prevents the kernel from using 2 MiB pages for the heap, which would waste most of the memory of a mostly idle node.
-/// Bulk data is in the page cache, not on the heap.
-fn use_small_pages() -> rustix::io::Result<()> {
-    rustix::thread::disable_transparent_huge_pages(true)
-}
-
 /// Raises the limit of open files to the maximum, because every segment and every connection uses a file. Returns the
 /// new limit, or `None` if there is none.
 fn raise_open_files_limit() -> Option<u64> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    let raise_to = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum: limit.maximum });
+    // macOS reports no maximum, but refuses more than it has.
+    let modest = limit.current.map(|current| current.max(OPEN_FILES_OF_MACOS));
     if limit.current != limit.maximum
-        && let Err(error) = setrlimit(Resource::Nofile, wanted)
+        && let Err(error) = raise_to(limit.maximum).or_else(|_| raise_to(modest))
     {
         tracing::warn!(%error, open_files_max = limit.current, "cannot raise the limit of open files");
     }
@@ -200,8 +200,17 @@ fn tell_service_manager(state: NotifyState<'_>) {
 fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Instant) {
     let join = |texts: Vec<String>| texts.join(",");
     let listeners = join(node.listeners().iter().map(|(name, address)| format!("{name}://{address}")).collect());
-    let advertised =
-        join(config.listeners.iter().map(|listener| format!("{}://{}", listener.name, listener.advertised)).collect());
+    let advertised = config.listeners.iter().map(|listener| {
+        let bound = node.listeners().iter().find(|(name, _)| *name == listener.name);
+        let address = match (&listener.advertised, bound) {
+            (AdvertisedAddress::Address { host, port: 0 }, Some((_, bound))) => {
+                AdvertisedAddress::Address { host: host.clone(), port: bound.port() }
+            }
+            (address, _) => address.clone(),
+        };
+        format!("{}://{address}", listener.name)
+    });
+    let advertised = join(advertised.collect());
     let log_dirs = join(config.log_dirs.iter().map(|path| path.display().to_string()).collect());
     tracing::info!(
         version = version::VERSION,

@@ -451,6 +451,18 @@ impl ServerConfig {
         set.unwrap_or_else(|| property.default_value())
     }
 
+    /// The most replicas that a new topic gets (`replication.factor.cap`), if there is such a limit.
+    #[must_use]
+    pub fn replication_factor_cap(&self) -> Option<i32> {
+        i32::from_value(&self.own_value("replication.factor.cap"))
+    }
+
+    /// Whether folders whose names differ only in case are the same (`log.dirs.ignore.case`).
+    #[must_use]
+    pub fn log_dirs_ignore_case(&self) -> bool {
+        self.own_value("log.dirs.ignore.case") == Value::Boolean(true)
+    }
+
     /// How long a disk may finish no write, or no read, before it counts as failed (`log.dir.stall.timeout.ms`). The
     /// default is `broker.session.timeout.ms`, because a broker that hangs altogether is replaced after the same
     /// time.

@@ -51,7 +51,9 @@ pub(crate) fn create_topics(
     let mut refused: BTreeMap<&str, ApiError> = BTreeMap::new();
     for topic in &request.topics {
         let name = topic.name.as_str();
-        if !seen.insert(name) {
+        let folder_name =
+            if context.config.log_dirs_ignore_case() { name.to_ascii_lowercase() } else { name.to_owned() };
+        if !seen.insert(folder_name) {
             refused.insert(name, ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."));
         } else if name == CLUSTER_METADATA {
             let message = format!("Creation of internal topic {name} is prohibited.");
@@ -132,7 +134,7 @@ impl NewTopic {
         if context.image.topic(&name).is_some() {
             return Err(ApiError::new(ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
         }
-        if let Some(other) = context.image.colliding_topic(&name) {
+        if let Some(other) = colliding_topic(context, &name) {
             return Err(ApiError::new(
                 ErrorCode::InvalidTopicException,
                 format!("Topic '{name}' collides with existing topic: {other}"),
@@ -216,11 +218,30 @@ fn topic_records(
     records
 }
 
+/// Finds a topic that could not be told from a new one with this name.
+fn colliding_topic<'a>(context: &Context<'a>, name: &str) -> Option<&'a TopicName> {
+    if context.config.log_dirs_ignore_case()
+        && let Some(other) = context.image.topics().find(|other| other.name.eq_ignore_ascii_case(name))
+    {
+        return Some(&other.name);
+    }
+    context.image.colliding_topic(name)
+}
+
+/// The replication factor that a topic gets.
+fn capped(context: &Context<'_>, topic: &str, wanted: i32) -> i32 {
+    let Some(cap) = context.config.replication_factor_cap().filter(|cap| *cap < wanted) else { return wanted };
+    // `dohle dev` looks for this line.
+    tracing::warn!("the topic {topic} asks for {wanted} replicas and gets {cap}, because of replication.factor.cap");
+    cap
+}
+
 fn place_automatically(context: &Context<'_>, topic: &CreatableTopic) -> Result<Vec<NewPartition>, ApiError> {
     let replication_factor = match i32::from(topic.replication_factor) {
         DEFAULT => context.config.default_replication_factor,
         count => count,
     };
+    let replication_factor = capped(context, &topic.name, replication_factor);
     let partitions = match topic.num_partitions {
         DEFAULT => context.config.num_partitions,
         count => count,

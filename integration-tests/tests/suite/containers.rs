@@ -7,6 +7,7 @@ mod kubernetes;
 mod mounts;
 mod protections;
 mod published_ports;
+mod testcontainers;
 mod variables;
 
 use std::fs;
@@ -40,9 +41,8 @@ pub(crate) fn all_ways_lead_to_a_broker(context: &Path) -> Result<()> {
     // While the image is as it was built.
     let deployments = [kubernetes::samples()?, compose::of_the_manual()?, compose::samples()?];
     in_parallel(deployments.iter().flatten(), |deployment| deployment.check(&image.root, &image.command))?;
-    in_parallel([mounts::CASES, protections::CASES, variables::CASES, bitnami::CASES].concat(), |(name, case)| {
-        case(&Engine::new(&image.root)?).context(name)
-    })?;
+    let cases = [mounts::CASES, protections::CASES, variables::CASES, bitnami::CASES, testcontainers::CASES];
+    in_parallel(cases.concat(), |(name, case)| case(&Engine::new(&image.root)?).context(name))?;
     image.runs_own_commands().context("dohle server")?;
     image.runs_alone().context("without a role")?;
     image.forms_clusters().context("three nodes of a compose file")?;

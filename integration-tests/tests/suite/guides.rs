@@ -9,6 +9,7 @@
 //! another terminal. Commands that download a library run beforehand, outside of that network ([`applications`]).
 
 mod applications;
+mod in_your_tests;
 pub(crate) mod page;
 mod sample_cluster;
 mod terminal;
@@ -31,8 +32,9 @@ type Guide = (&'static str, Option<&'static str>);
 const QUICK_START: Guide = ("README.md", Some("Quick start"));
 
 /// Each test follows its guides one after the other in the same folder.
-const TESTS: [(&str, &[Guide]); 11] = [
+const TESTS: [(&str, &[Guide]); 12] = [
     ("quick_start", &[QUICK_START]),
+    ("tests_of_the_readme", &[("README.md", Some("In your tests"))]),
     ("quick_start_of_the_manual", &[("docs/README.md", Some("Quick start"))]),
     ("one_node_becomes_three", &[QUICK_START, ("docs/guides/one-node-to-three.md", None)]),
     ("disaster_recovery", &[("docs/disaster-recovery.md", None)]),
@@ -51,6 +53,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         guide_trial(name, move || in_terminal(|terminal| guides.iter().try_for_each(|guide| follow(*guide, terminal))))
     }));
     trials.extend(applications::trials());
+    trials.extend(in_your_tests::trials());
     trials.push(guide_trial("sample_cluster_ends_as_a_whole", || in_terminal(sample_cluster::ends_as_a_whole)));
     trials
 }

@@ -20,6 +20,7 @@ mod data_tools;
 mod dead_letters;
 mod decoders;
 mod delegation_tokens;
+mod dev;
 mod directory_moves;
 mod distance;
 mod dump_log;
@@ -119,6 +120,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(failover::trials(&suite));
     trials.extend(failing_jobs::trials(&suite));
     trials.extend(dead_letters::trials());
+    trials.extend(dev::trials());
     trials.extend(distance::trials());
     trials.extend(command_line::trials(&suite));
     trials.extend(joining_commands::trials(&suite));

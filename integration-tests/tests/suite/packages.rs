@@ -53,7 +53,7 @@ fn checksums_and_bills_are_right(packages: &Path) -> Result<()> {
     let mut check = Command::new("sha256sum");
     check.args(["--check", "--strict", "SHA256SUMS"]).current_dir(packages);
     let checked = Running::start("sha256sum", check)?.succeed(PATIENCE)?.output;
-    ensure!(checked.len() == 4, "two packages and two bills should have checksums: {checked:?}");
+    ensure!(checked.len() == 6, "four packages and two bills should have checksums: {checked:?}");
 
     let bill: Value = serde_json::from_slice(&fs::read(packages.join("container/root/licenses/dohle.cdx.json"))?)?;
     let components = bill["components"].as_array().context("the bill has no components")?;

@@ -44,10 +44,15 @@ pub(crate) fn trials() -> Vec<Trial> {
             let mut site = Site { bootstrap: nodes.bootstrap(), nodes, store, tools };
             site.play(has_guards).with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
         };
-        trial_with_brokers(&format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"), move || with_tools(test))
+        trial_with_brokers(&format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"), move || {
+            with_tools(test)
+        })
     };
-    let stores =
-        [("seaweedfs", StoreKind::SeaweedFs, false), ("minio", StoreKind::Minio, true), ("azurite", StoreKind::Azurite, true)];
+    let stores = [
+        ("seaweedfs", StoreKind::SeaweedFs, false),
+        ("minio", StoreKind::Minio, true),
+        ("azurite", StoreKind::Azurite, true),
+    ];
     stores.map(trial).into()
 }
 
@@ -65,7 +70,9 @@ impl Site<'_> {
         if has_guards {
             let raise =
                 ["kafka-features", "--bootstrap-server", &self.bootstrap, "upgrade", "--feature", "dohle.version=3"];
-            wait_for("all nodes to support the guards", PATIENCE, || dohle(&raise).ok().filter(|it| it.status.success()))?;
+            wait_for("all nodes to support the guards", PATIENCE, || {
+                dohle(&raise).ok().filter(|it| it.status.success())
+            })?;
         }
         observer.create_topic(TOPIC, PARTITIONS, &TOPIC_SETTINGS)?;
         let written = writing::write_through_kills(self).context("writing")?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use super::applications::Applications;
@@ -52,6 +52,16 @@ impl Librdkafka {
         disturb()?;
         process.close_input();
         report(process)
+    }
+
+    /// Has `dev`, which is `dohle dev` with its options, run the task `round-trip`, and waits until it has ended.
+    ///
+    /// # Errors
+    /// If the cluster or the task fails.
+    pub(crate) fn round_trip_within(&self, mut dev: Command, topic: &str) -> Result<Report> {
+        let output = dev.arg("--").arg(&self.0).args(["round-trip", topic]).output().context("start dohle dev")?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice(&output.stdout).with_context(|| format!("read the report of {PROGRAM}"))
     }
 
     /// Starts a process for applications.

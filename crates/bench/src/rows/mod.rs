@@ -21,6 +21,7 @@ mod recovery;
 mod replication;
 mod share_groups;
 pub(crate) mod spec;
+mod test_run;
 mod tiered;
 mod tls;
 mod tools;
@@ -91,6 +92,8 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(production_like::cases());
     cases.extend(tiered::cases());
     cases.extend(mirror::cases());
+    cases.push(Box::new(test_run::TestRun { nodes: 1 }));
+    cases.push(Box::new(test_run::TestRun { nodes: 3 }));
     cases.sort_by_key(|case| case.spec().row);
     cases
 }
@@ -104,7 +107,7 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=36).collect());
+        assert_eq!(rows, (1..=37).collect());
     }
 
     #[test]

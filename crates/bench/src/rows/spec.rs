@@ -64,6 +64,9 @@ pub(crate) struct Spec {
     /// Whether only Dohle runs the case, although the shared server has no such properties.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) only_dohle: bool,
+    /// Whether the case starts nodes with settings of its own, which a peer cannot take.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) own_nodes: bool,
     /// Whether the servers are measured one after the other instead of in turns, because an idle one would disturb.
     #[serde(default)]
     pub(crate) alone: bool,
@@ -97,6 +100,7 @@ impl Spec {
             tls: false,
             own_settings: Vec::new(),
             only_dohle: false,
+            own_nodes: false,
             alone: false,
             fresh: false,
             guard: None,

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 use dohle_nodes::{Builder, Program, Quorum, Roles};
@@ -51,6 +52,13 @@ impl Launcher for Dohle {
     fn start_with_own_settings(&self, folder: &Path, address: SocketAddr, settings: &[Text]) -> Result<Running> {
         let builder = self.single(folder, address)?.quorum(Quorum::BuiltIn).each(|node| node.listeners.truncate(1));
         Running::start(self.name(), builder.settings(&settings.join("\n")).build().command(1)?, folder, address)
+    }
+
+    fn dev_command(&self) -> Option<Command> {
+        let Program::Dohle(binary) = &self.program else { return None };
+        let mut command = Command::new(binary);
+        command.arg("dev");
+        Some(command)
     }
 
     fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {

@@ -110,6 +110,11 @@ pub(crate) trait Launcher {
         folder.join("data")
     }
 
+    /// The command that runs a cluster for as long as another command, if the broker has one.
+    fn dev_command(&self) -> Option<std::process::Command> {
+        None
+    }
+
     /// Whether the server becomes faster with use, as a JVM does.
     fn wants_warming(&self) -> bool {
         false

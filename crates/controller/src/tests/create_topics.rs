@@ -1,5 +1,6 @@
 //! CreateTopics: results, messages and their order are those of a Kafka 4.3.1 controller.
 
+use dohle_config::{ServerConfig, Settings};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::CreateTopicsRequest;
@@ -270,4 +271,32 @@ fn topics_cannot_be_created_without_live_brokers() {
         ErrorCode::InvalidReplicationFactor,
         "Unable to replicate the partition 1 time(s): All brokers are currently fenced.",
     );
+}
+
+fn with_property(property: &str) -> Cluster {
+    let mut settings = Settings::built_in();
+    settings.set_override(property).unwrap();
+    Cluster::new(1, |config| *config = ServerConfig::resolve(&settings).unwrap().0)
+}
+
+#[test]
+fn cap_lowers_the_replication_factor_but_not_an_assignment() {
+    let mut cluster = with_property("replication.factor.cap=2");
+    for id in [1, 2, 3] {
+        cluster.join(id);
+    }
+    let results = cluster.create(vec![new_topic("a", 1, 5), new_topic("b", 1, 1), assigned("c", &[(0, &[1, 2, 3])])]);
+    assert_eq!(results.iter().map(|it| it.replication_factor).collect::<Vec<_>>(), [2, 1, 3]);
+}
+
+#[test]
+fn names_that_differ_in_case_collide_only_if_the_log_directories_ignore_it() {
+    for (ignores_case, expected) in [(false, ErrorCode::None), (true, ErrorCode::InvalidTopicException)] {
+        let mut cluster = with_property(&format!("log.dirs.ignore.case={ignores_case}"));
+        cluster.join(1);
+        cluster.create(vec![new_topic("orders", 1, 1)]);
+        assert_eq!(cluster.create(vec![new_topic("Orders", 1, 1)])[0].error_code, expected.code());
+        let together = cluster.create(vec![new_topic("a", 1, 1), new_topic("A", 1, 1)]);
+        assert_eq!(together.iter().any(|it| it.error_code != 0), ignores_case);
+    }
 }

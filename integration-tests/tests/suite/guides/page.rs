@@ -2,8 +2,8 @@
 //!
 //! An `sh` block has commands. If the next block is a `text` block, it shows all that they print, on standard output
 //! and standard error. In it, `...` stands for any part of a line, and alone on a line for any number of lines. Empty
-//! lines and the width of blanks do not count. A `java`, `python` or `go` block is a file, whose name is the comment in
-//! its first line. Other kinds of blocks are errors, because nothing would test them.
+//! lines and the width of blanks do not count. A `java`, `python`, `go` or `js` block is a file, whose name is the
+//! comment in its first line. Other kinds of blocks are errors, because nothing would test them.
 
 use anyhow::{Context, Result, bail, ensure};
 use libtest_mimic::Completion;
@@ -39,7 +39,7 @@ pub(crate) fn steps(page: &str, section: Option<&str>) -> Result<Vec<Step>> {
         match language {
             _ if !is_wanted => {}
             "sh" => steps.push(Step { line, commands: block, output: None }),
-            "java" | "python" | "go" => {
+            "java" | "python" | "go" | "js" => {
                 let commands = saving(&block).with_context(|| format!("line {line}: the first line names no file"))?;
                 steps.push(Step { line, commands, output: None });
             }

@@ -1,0 +1,121 @@
+//! The nodes of `dohle dev`: formats, starts, kills, freezes and stops them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::process::ExitStatus;
+
+use anyhow::{Context, ensure};
+use dohle_seams::Disk;
+use dohle_seams::live::LiveDisk;
+
+use super::folder::Folder;
+use super::layout::{self, Layout};
+use super::node::NodeProcess;
+use super::say;
+use crate::empty_directories::{self, Voters};
+
+/// The cluster. All its users are tasks of the main thread.
+pub(super) struct DevCluster<'a> {
+    pub(super) layout: Layout,
+    pub(super) folder: &'a Folder,
+    is_verbose: bool,
+    /// The nodes that have been started and not killed, by id.
+    processes: RefCell<BTreeMap<u8, NodeProcess>>,
+}
+
+impl<'a> DevCluster<'a> {
+    pub(super) fn new(layout: Layout, folder: &'a Folder, is_verbose: bool) -> Self {
+        Self { layout, folder, is_verbose, processes: RefCell::default() }
+    }
+
+    /// Checks the configuration, formats the log directories that are new, and starts all nodes.
+    pub(super) fn start_all(&self) -> anyhow::Result<()> {
+        for id in self.layout.ids() {
+            let log_dir = self.folder.of_node(id);
+            let properties = self.layout.properties(id, &log_dir)?;
+            // The nodes do not get the properties of the console, so they could not report a misspelt one.
+            let (config, warnings) = layout::resolve(self.layout.overrides.iter().chain(&properties))?;
+            warnings.iter().filter(|_| id == 1).for_each(|warning| say(warning));
+            if LiveDisk.facts(&log_dir)?.is_none() {
+                empty_directories::format_as(&config, &self.folder.cluster_id, None, Voters::Static)?;
+            }
+        }
+        self.layout.ids().try_for_each(|id| self.start(id))
+    }
+
+    /// Starts a node that is down, or continues a frozen one.
+    pub(super) fn start(&self, id: u8) -> anyhow::Result<()> {
+        self.check_id(id)?;
+        let mut processes = self.processes.borrow_mut();
+        if let Some(process) = processes.get_mut(&id)
+            && process.exit_status().is_none()
+        {
+            return Ok(process.thaw()?);
+        }
+        let properties = self.layout.properties(id, &self.folder.of_node(id))?;
+        processes.insert(id, NodeProcess::start(id, &properties, self.folder.lease()?, self.is_verbose)?);
+        Ok(())
+    }
+
+    /// Returns when the process of the node has ended.
+    pub(super) fn kill(&self, id: u8) -> anyhow::Result<()> {
+        self.check_id(id)?;
+        self.processes.borrow_mut().remove(&id);
+        Ok(())
+    }
+
+    pub(super) fn freeze(&self, id: u8) -> anyhow::Result<()> {
+        self.check_id(id)?;
+        let mut processes = self.processes.borrow_mut();
+        Ok(processes.get_mut(&id).with_context(|| format!("node {id} is down, so it cannot be frozen"))?.freeze()?)
+    }
+
+    fn check_id(&self, id: u8) -> anyhow::Result<()> {
+        let count = self.folder.node_count;
+        ensure!((1..=count).contains(&id), "there is no node {id}: the cluster has --nodes {count}, with ids from 1");
+        Ok(())
+    }
+
+    /// The ids of the nodes that are neither down nor frozen.
+    pub(super) fn running(&self) -> Vec<u8> {
+        self.processes.borrow().iter().filter(|(_, process)| !process.is_frozen()).map(|(id, _)| *id).collect()
+    }
+
+    /// Whether the majority of the controllers is running.
+    pub(super) fn has_quorum(&self) -> bool {
+        let count = self.layout.controller_count();
+        self.running().into_iter().filter(|id| usize::from(*id) <= count).count() > count / 2
+    }
+
+    pub(super) fn pid(&self, id: u8) -> Option<u32> {
+        self.processes.borrow().get(&id).map(NodeProcess::pid)
+    }
+
+    /// Removes a node whose process has ended by itself.
+    pub(super) fn take_ended(&self) -> Option<(u8, ExitStatus, NodeProcess)> {
+        let mut processes = self.processes.borrow_mut();
+        let (id, status) = processes.iter_mut().find_map(|(id, process)| Some((*id, process.exit_status()?)))?;
+        Some((id, status, processes.remove(&id)?))
+    }
+
+    /// Begins the clean shutdown of all nodes.
+    pub(super) fn terminate_all(&self) {
+        for (id, process) in self.processes.borrow_mut().iter_mut() {
+            if let Err(error) = process.terminate() {
+                say(&format!("cannot stop node {id}: {error}"));
+            }
+        }
+    }
+
+    /// Kills all nodes, and returns the last lines of their logs by id.
+    pub(super) async fn kill_all(&self) -> BTreeMap<u8, String> {
+        let mut processes = self.processes.take();
+        // All at once, so that none logs the loss of another one.
+        processes.values_mut().for_each(NodeProcess::kill);
+        let mut logs = BTreeMap::new();
+        for (id, process) in processes {
+            logs.insert(id, process.end().await);
+        }
+        logs
+    }
+}

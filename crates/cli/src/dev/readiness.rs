@@ -1,0 +1,139 @@
+//! Creates the topics, and waits until the nodes can serve them. It asks each node, because a client may ask any.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use dohle_client::admin::{Execution, NewTopic};
+use dohle_client::{Admin, ClientError, Cluster, Properties, Route};
+use dohle_model::Uuid;
+use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use tokio::time::{sleep, timeout};
+
+use super::cluster::DevCluster;
+use super::say;
+
+/// How long a start of the cluster or of a node may take.
+pub(super) const START_MAX: Duration = Duration::from_secs(60);
+/// The pause between two questions to a node.
+const PAUSE: Duration = Duration::from_millis(3);
+/// How long one question may take. The node may have been frozen in the meantime.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// The internal topics, each with its `key_type` in FindCoordinator.
+const INTERNAL_TOPICS: [(&str, i8); 3] =
+    [("__consumer_offsets", 0), ("__transaction_state", 1), ("__share_group_state", 2)];
+
+/// A client of the cluster.
+pub(super) struct Probe<'a> {
+    cluster: &'a DevCluster<'a>,
+    client: Cluster,
+}
+
+impl<'a> Probe<'a> {
+    pub(super) fn new(cluster: &'a DevCluster<'a>) -> anyhow::Result<Self> {
+        let mut properties = Properties::default();
+        properties.set("bootstrap.servers", &cluster.layout.bootstrap_servers());
+        // Refused connections are expected here.
+        let client = Cluster::new(&properties, "dohle-dev", |_| {}).map_err(|error| anyhow!(error.message()))?;
+        Ok(Self { cluster, client })
+    }
+
+    /// Returns once every node knows all brokers, the internal topics and `topics`, and each partition has a leader.
+    pub(super) async fn prepare(&self, topics: &[NewTopic]) -> anyhow::Result<()> {
+        let node_count = usize::from(self.cluster.folder.node_count);
+        self.wait_until_all_see(|metadata| metadata.brokers.len() == node_count).await;
+        tokio::try_join!(self.create_internal_topics(), self.create(topics))?;
+        let names = INTERNAL_TOPICS.iter().map(|(name, _)| *name).chain(topics.iter().map(|topic| topic.name.as_str()));
+        let is_ready = |metadata: &MetadataResponse| {
+            let exists = |name| metadata.topics.iter().any(|topic| topic.name.as_deref() == Some(name));
+            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            names.clone().all(exists)
+                && partitions.all(|it| it.leader_id >= 0 && it.isr_nodes.len() == it.replica_nodes.len())
+        };
+        self.wait_until_all_see(is_ready).await;
+        Ok(())
+    }
+
+    /// Returns once a node that has been started is in sync. Without a quorum it cannot be, so this returns at once.
+    pub(super) async fn wait_for_node(&self, id: u8) -> anyhow::Result<()> {
+        let is_in_sync = |metadata: &MetadataResponse| {
+            let (own, running) = (i32::from(id), self.cluster.running());
+            let is_running = |replica: &i32| running.iter().any(|id| i32::from(*id) == *replica);
+            let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            let mut own_partitions = partitions.filter(|it| it.replica_nodes.contains(&own));
+            metadata.brokers.iter().any(|broker| broker.node_id == own)
+                && own_partitions.all(|it| {
+                    // A partition may have to wait for the replica with the latest records.
+                    let waits_for_another = it.leader_id < 0 && !it.replica_nodes.iter().all(is_running);
+                    waits_for_another || (it.leader_id >= 0 && it.isr_nodes.contains(&own))
+                })
+        };
+        while self.cluster.running().contains(&id) {
+            if !self.cluster.has_quorum() || self.all_see(&is_in_sync).await {
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
+        bail!("node {id} has stopped before it was in sync")
+    }
+
+    async fn wait_until_all_see(&self, condition: impl Fn(&MetadataResponse) -> bool) {
+        while !self.all_see(&condition).await {
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn all_see(&self, condition: &impl Fn(&MetadataResponse) -> bool) -> bool {
+        for id in self.cluster.running() {
+            let Ok(Ok(metadata)) = timeout(ANSWER_MAX, self.metadata_of(id)).await else { return false };
+            // Another broker may have taken the port. It must not get our topics.
+            if metadata.cluster_id.as_ref() != Some(&self.cluster.folder.cluster_id) || !condition(&metadata) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn metadata_of(&self, id: u8) -> Result<MetadataResponse, ClientError> {
+        let mut connection = self.client.open_address("127.0.0.1", self.cluster.layout.broker_port(id)).await?;
+        connection.call(&MetadataRequest { topics: None, ..Default::default() }).await
+    }
+
+    /// Has a broker create them as it would for the first client, which would have to ask again after a pause.
+    async fn create_internal_topics(&self) -> anyhow::Result<()> {
+        // The key of a share coordinator names a partition. Other coordinators take any key.
+        let key = format!("dohle-dev:{}:0", Uuid::ZERO);
+        for (name, key_type) in INTERNAL_TOPICS {
+            let request = FindCoordinatorRequest { key: String::new(), key_type, coordinator_keys: vec![key.clone()] };
+            let found = self.client.call(Route::Any, &request).await.and_then(|found| {
+                found
+                    .coordinators
+                    .iter()
+                    .try_for_each(|it| ClientError::check(it.error_code, it.error_message.as_deref()))
+            });
+            if let Some(error) = found.err().filter(|error| !error.is_transient()) {
+                bail!("cannot create the topic {name}: {}", error.message());
+            }
+        }
+        Ok(())
+    }
+
+    async fn create(&self, topics: &[NewTopic]) -> anyhow::Result<()> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let admin = Admin::new(self.client.clone());
+        for (name, result) in admin.create_topics(topics, Execution::Apply).await {
+            match result {
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
+                    say(&format!("the topic {name} exists, and keeps its partitions and settings"));
+                }
+                result => {
+                    result.map_err(|error| anyhow!(error.message())).with_context(|| format!("--topic {name}"))?
+                }
+            }
+        }
+        Ok(())
+    }
+}
