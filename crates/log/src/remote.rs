@@ -145,6 +145,10 @@ impl LogReader {
     /// Lowers `end` to the offset from which on compaction should wait for uploads.
     #[must_use]
     pub fn compactable_end(&self, end: Offset) -> Offset {
+        if self.is_half_restored() {
+            // Its download may begin anew.
+            return Offset(0);
+        }
         self.remote.log.get().and_then(|remote| remote.compactable_end()).map_or(end, |uploaded| uploaded.min(end))
     }
 

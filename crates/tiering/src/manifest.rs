@@ -354,6 +354,17 @@ impl Manifest {
         known.chain(forgotten).max().map(|end| end.min(log.local_base))
     }
 
+    /// Sets aside for good what it lists in the place of local records, because another cluster may have uploaded it.
+    pub(crate) fn distrust(&mut self, log: &LocalLog) {
+        let trusted_end = log.local_base.clamp(self.offsets.start, self.offsets.end);
+        self.set_aside_from(trusted_end);
+        self.offsets.end = trusted_end;
+        for (segment, epochs) in self.set_aside.iter_mut().filter(|(segment, _)| segment.offsets.end > trusted_end) {
+            // No log has this epoch, so none takes the segment back.
+            *epochs = vec![(LeaderEpoch(-1), segment.offsets.start)];
+        }
+    }
+
     fn set_aside_from(&mut self, end: Offset) {
         let kept = self.segments.partition_point(|segment| segment.offsets.end <= end);
         for segment in self.segments.split_off(kept) {

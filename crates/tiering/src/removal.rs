@@ -144,6 +144,8 @@ enum Objects {
     /// The key of the object, and its new content if some tails remain.
     ObsoleteTails(String, Option<Bytes>),
     /// The key of the object.
+    ForeignTails(String),
+    /// The key of the object.
     OldBackup(String),
     /// The key of the folder.
     Probes(String),
@@ -173,6 +175,11 @@ impl BucketRemoval {
     /// The tails in an object, apart from the `needed` ones, whose records no manifest lists and which have not expired.
     pub(crate) fn obsolete_tails(key: String, needed: &[Tail]) -> Self {
         Self(Objects::ObsoleteTails(key, (!needed.is_empty()).then(|| Tail::encode_all(needed))))
+    }
+
+    /// An object with tails that may be those of the cluster from which an operator claims the bucket. It is moved.
+    pub(crate) fn foreign_tails(key: String) -> Self {
+        Self(Objects::ForeignTails(key))
     }
 
     /// The kept copy of a backup, which has long had a successor. It has no records.
@@ -212,6 +219,14 @@ impl Store {
                     None => self.writable().await?.delete(std::slice::from_ref(&key)).await?,
                 }
                 tracing::debug!(reason = %"obsolete-tails", key, "deleted temporary copies from the bucket");
+            }
+            // The token is still the other cluster's.
+            Objects::ForeignTails(key) => {
+                let Some(object) = self.bucket().get(&key).await? else { return Ok(()) };
+                let kept = self.key(&format!("kept/{}", key.trim_start_matches(&self.key(""))));
+                self.bucket().put(&kept, object.bytes).await?;
+                self.bucket().delete(std::slice::from_ref(&key)).await?;
+                tracing::info!(reason = %"foreign-tails", kept, "moved temporary copies of records in the bucket");
             }
             Objects::OldBackup(key) => {
                 self.writable().await?.delete(std::slice::from_ref(&key)).await?;

@@ -229,6 +229,11 @@ impl ReplicaTask {
         }
         let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
         let remote = self.replica.remote()?;
+        // While the token is foreign, so may be the records that the manifest lists.
+        remote.store.writable().await?;
+        if remote.store.is_freshly_claimed() {
+            return Ok(());
+        }
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) =
             remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;

@@ -3,8 +3,12 @@
 //! The brokers keep renewing a random token, first in the metadata and then in the bucket. A copy of the cluster's
 //! disks soon finds a token that it does not know. After a start, a broker writes nothing until its cluster has renewed
 //! the token, and waits before it does that itself, so that a cluster which has kept running comes first.
+//!
+//! If the wrong one has won, an operator claims the bucket. Both clusters may then have used the same leader epochs for
+//! different records, so for a while the object says that the newest uploads cannot be trusted.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_bucket::Version;
@@ -17,13 +21,16 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::error::TieringError;
+use crate::removal::BucketRemoval;
 use crate::services::Services;
 use crate::store::Store;
 
-/// Has the generation of its writer and the token, as text.
+/// Has the generation of its writer and the token, as text. After a claim, the time of that follows.
 const TOKEN: &str = "token";
 /// The longest time between two renewals.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
+/// The time after a claim in which all leaders take over their manifests, in milliseconds.
+const DISTRUST_MS: u64 = 15 * 60 * 1000;
 /// How long a token that another broker has written may take to reach this one's metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -41,11 +48,13 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
 pub(crate) struct KnownTokens {
     at_start: BucketTokens,
     newest: watch::Sender<BucketTokens>,
+    /// Whether the object had the time of a claim when it was last read.
+    is_freshly_claimed: AtomicBool,
 }
 
 impl KnownTokens {
     pub(crate) fn new(at_start: BucketTokens) -> Self {
-        Self { at_start, newest: watch::Sender::new(at_start) }
+        Self { at_start, newest: watch::Sender::new(at_start), is_freshly_claimed: AtomicBool::new(false) }
     }
 
     pub(crate) fn set(&self, tokens: BucketTokens) {
@@ -66,6 +75,8 @@ impl KnownTokens {
 struct StoredToken {
     /// `None` if it is missing, or of an earlier generation, whose tokens a restored cluster does not have.
     token: Option<Uuid>,
+    /// When an operator has taken the bucket from another cluster, in milliseconds since 1970, if that was recently.
+    claimed_ms: Option<i64>,
     version: Option<Version>,
     /// Why this cluster must not write, if the metadata does not explain it.
     objection: Option<TieringError>,
@@ -82,11 +93,14 @@ impl Store {
         let before = known.get();
         let object = self.bucket().get(&key).await?;
         let parse = |bytes: &[u8]| {
-            let (generation, token) = str::from_utf8(bytes).ok()?.trim().split_once(' ')?;
-            Some((generation.parse::<u32>().ok()?, token.parse::<Uuid>().ok()?))
+            let mut words = str::from_utf8(bytes).ok()?.split_whitespace();
+            let (generation, token) = (words.next()?.parse::<u32>().ok()?, words.next()?.parse::<Uuid>().ok()?);
+            Some((generation, token, words.next().map(str::parse::<i64>).transpose().ok()?))
         };
         let parsed = object.as_ref().map(|object| parse(&object.bytes));
-        let token = parsed.flatten().filter(|(generation, _)| *generation >= self.claim().generation).map(|it| it.1);
+        let current = parsed.flatten().filter(|(generation, ..)| *generation >= self.claim().generation);
+        let (token, claimed_ms) = (current.map(|it| it.1), current.and_then(|it| it.2));
+        known.is_freshly_claimed.store(claimed_ms.is_some(), Ordering::Release);
         let mut newest = known.newest.subscribe();
         let is_explained = before.explain(token)
             || timeout(METADATA_DELAY_MAX, newest.wait_for(|tokens| tokens.explain(token))).await.is_ok();
@@ -96,7 +110,26 @@ impl Store {
             Some(_) => Some(TieringError::ForeignToken(key)),
             None => Some(TieringError::MissingToken(key)),
         };
-        Ok(StoredToken { token, version: object.map(|object| object.version), objection })
+        Ok(StoredToken { token, claimed_ms, version: object.map(|object| object.version), objection })
+    }
+
+    /// Replaces the object with the version `former`.
+    async fn write_token(
+        &self,
+        token: Uuid,
+        claimed_ms: Option<i64>,
+        former: Option<&Version>,
+    ) -> Result<(), TieringError> {
+        let claimed = claimed_ms.map(|ms| format!(" {ms}")).unwrap_or_default();
+        let text = format!("{} {token}{claimed}\n", self.claim().generation);
+        self.bucket().put_if(&self.key(TOKEN), text.into(), former).await?;
+        Ok(())
+    }
+
+    /// Whether a manifest may list the uploads of another cluster in the place of this one's local records.
+    /// The answer is as recent as the last call of [`Self::writable`].
+    pub(crate) fn is_freshly_claimed(&self) -> bool {
+        self.tokens.as_ref().is_some_and(|known| known.is_freshly_claimed.load(Ordering::Acquire))
     }
 
     /// Reads the token, and returns why it forbids writes, if it does.
@@ -133,8 +166,9 @@ impl Services {
                 new_token
             }
         };
-        let text = format!("{} {token}\n", store.claim().generation);
-        store.bucket().put_if(&store.key(TOKEN), text.into(), stored.version.as_ref()).await?;
+        let now_ms = self.environment.clock.now_ms();
+        let claimed_ms = stored.claimed_ms.filter(|ms| now_ms.abs_diff(*ms) < DISTRUST_MS);
+        store.write_token(token, claimed_ms, stored.version.as_ref()).await?;
         store.forget_token_check();
         self.look_again.notify_one();
         Ok(())
@@ -144,12 +178,34 @@ impl Services {
     pub(crate) async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
         let store = self.store.get().ok_or(TieringError::NotReady)?;
         let known = store.tokens.as_ref().ok_or(TieringError::ReadOnly)?;
-        let objection = store.read_token(known).await?.objection;
-        if objection.is_some() && !only_validates {
-            self.renew_token(store, known, true).await?;
-            tracing::warn!("an operator has claimed the bucket for this cluster");
+        let stored = store.read_token(known).await?;
+        if stored.objection.is_none() || only_validates {
+            return Ok(stored.objection);
         }
-        Ok(objection)
+        if matches!(stored.objection, Some(TieringError::ForeignToken(_))) {
+            self.distrust_uploads(store, &stored).await?;
+        }
+        // Another broker may complete the renewal first.
+        if let Err(error) = self.renew_token(store, known, true).await
+            && store.read_token(known).await?.objection.is_some()
+        {
+            return Err(error);
+        }
+        tracing::warn!("an operator has claimed the bucket for this cluster");
+        Ok(stored.objection)
+    }
+
+    /// Prepares a claim, before any broker of this cluster can write again.
+    async fn distrust_uploads(&self, store: &Store, stored: &StoredToken) -> Result<(), TieringError> {
+        store.owner().await?;
+        if store.is_taken_over() {
+            return Err(TieringError::TakenOver);
+        }
+        for key in store.tail_keys().await? {
+            store.remove(BucketRemoval::foreign_tails(key)).await?;
+        }
+        let token = stored.token.unwrap_or_else(|| self.environment.randomness.uuid());
+        store.write_token(token, Some(self.environment.clock.now_ms()), stored.version.as_ref()).await
     }
 }
 

@@ -157,6 +157,32 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
 }
 
 #[test]
+fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_upload(site, 3).await;
+        site.stop(1).await;
+        let original = site.world().disk(1).snapshot();
+        site.start(1).await;
+        site.write(PARTITION, &["x"; 6]).await;
+        wait_for_upload(site, 9).await;
+        sleep(2 * ROUNDS).await;
+        site.kill(1);
+
+        site.world().swap_disk(1, original);
+        site.start(1).await;
+        site.write(PARTITION, &VALUES[4..]).await;
+        assert!(site.claim_bucket().await);
+        sleep(Duration::from_mins(16)).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+        assert!(!site.manifest(PARTITION).await.set_aside.is_empty());
+    });
+}
+
+#[test]
 fn objects_stay_for_their_grace_period_under_all_leaders() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         for node in site.nodes().rev() {

@@ -89,6 +89,11 @@ impl LogLoader<'_> {
         if first <= self.options.log_start_offset {
             return false;
         }
+        // A backup may have these keys, and would follow the start of its log.
+        let (config, topic) = (&self.options.config, &self.options.topic_partition.topic);
+        if config.remote_log_storage_system_enable && config.cleanup_policy.compact && !topic.is_internal() {
+            return true;
+        }
         // Readers of a tiered log find them in the bucket.
         let is_tiered = self.has_start_file || self.options.config.remote_storage_enable;
         if !self.options.has_other_replicas && !is_tiered {

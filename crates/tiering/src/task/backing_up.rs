@@ -80,8 +80,11 @@ impl ReplicaTask {
 
     /// Fences earlier leaders. Leaves no claim if there is no backup, and none is wanted.
     async fn claim_backup(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
+        let remote = self.replica.remote()?;
+        remote.store.writable().await?;
+        let is_suspect = remote.store.is_freshly_claimed();
         let _permit = self.replica.services.manifests.acquire().await;
-        let (manifest, version) = self.replica.remote()?.manifest().await?.unzip();
+        let (manifest, version) = remote.manifest().await?.unzip();
         let manifest = manifest.unwrap_or_default();
         let has_segments = manifest.listed().next().is_some();
         let has_garbage = !has_segments && !manifest.unlisted.is_empty();
@@ -98,7 +101,7 @@ impl ReplicaTask {
         }
         let summary = manifest.summary();
         let can_continue = manifest.is_backup_of(&log) && summary.is_restorable && summary.gap.is_none();
-        if !can_continue && matches!(leadership.new_backup, NewBackup::Unneeded) {
+        if (is_suspect || !can_continue) && matches!(leadership.new_backup, NewBackup::Unneeded) {
             leadership.new_backup = NewBackup::Needed;
         }
         self.write(leadership, manifest, version, ManifestChange::BackupClaim(leadership.epoch()), &log).await

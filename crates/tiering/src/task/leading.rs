@@ -120,6 +120,10 @@ impl ReplicaTask {
     async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Offset) -> Result<(), TieringError> {
         // After a write has failed, nobody knows what the manifest lists.
         let Some(claim) = &leadership.claim else { return Ok(()) };
+        // The next leader would set these uploads aside, too.
+        if self.replica.remote()?.store.is_freshly_claimed() {
+            return Ok(());
+        }
         let end = claim.summary.offsets.end.min(expired_end);
         let epoch = leadership.epoch;
         self.remove_records(move |partition| {
@@ -140,6 +144,8 @@ impl ReplicaTask {
     /// is wanted.
     async fn claim(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
+        remote.store.writable().await?;
+        let is_suspect = remote.store.is_freshly_claimed();
         let _permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) = remote.manifest().await?.unzip();
         let mut manifest = manifest.unwrap_or_default();
@@ -158,6 +164,9 @@ impl ReplicaTask {
         }
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
+        }
+        if is_suspect {
+            manifest.distrust(&log);
         }
         let former_end = manifest.offsets.end;
         let newest_ms = manifest.newest_before(&log);
