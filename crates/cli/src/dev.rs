@@ -13,10 +13,11 @@ mod node;
 mod options;
 mod ports;
 mod readiness;
+mod stopping;
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
-use std::os::unix::process::{CommandExt, parent_id};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,6 @@ use dohle_client::Properties;
 use dohle_config::Settings;
 use dohle_console::{ClusterAccess, Console, Identity};
 use dohle_seams::Environment;
-use dohle_seams::live::LiveDisk;
-use rustix::process::Signal;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::signal::unix::{SignalKind, signal};
@@ -40,13 +39,13 @@ use self::layout::Layout;
 use self::options::Action;
 pub(crate) use self::options::DevOptions;
 use self::readiness::{Probe, START_MAX};
-use crate::signals::Signals;
+use self::stopping::StopRequests;
 use crate::tcp_network::TcpConnector;
 
 /// The port of node 1 for people.
 const USUAL_PORT: u16 = 9092;
-/// How often `dohle dev` looks whether the process that has started it still lives.
-const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The exit status of a command that SIGINT has ended.
+const INTERRUPTED: u8 = 130;
 /// How long the clean shutdown of a cluster whose data is kept may take.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 
@@ -63,7 +62,7 @@ pub(crate) fn run(options: &DevOptions, started: Instant) -> anyhow::Result<Exit
 
 /// Owns the folder, the ports and the nodes from the beginning to the end.
 async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
-    let mut requests = StopRequests { parent: parent_id(), signals: Signals::listen(&LiveDisk)? };
+    let mut requests = StopRequests::listen()?;
     let overrides = layout::read_overrides(&options.overrides)?;
     let folder = match &options.data {
         Some(path) => Folder::kept(path, options.nodes)?,
@@ -85,6 +84,9 @@ async fn own(options: &DevOptions) -> anyhow::Result<ExitCode> {
     };
     let result = result.await;
     folder.release();
+    if result.as_ref().is_ok_and(|code| *code == ExitCode::from(INTERRUPTED)) {
+        requests.end_if_interrupted();
+    }
     result
 }
 
@@ -177,53 +179,11 @@ async fn stop(cluster: &DevCluster<'_>, requests: &mut StopRequests) {
         let all_ended = async { while !cluster.running().is_empty() && next_ended(cluster).await.is_ok() {} };
         tokio::select! {
             () = all_ended => {}
-            _ = requests.signals.next_deliberate() => say("killing the nodes; the next start will recover their logs"),
+            () = requests.second_signal() => say("killing the nodes; the next start will recover their logs"),
             () = sleep(SHUTDOWN_MAX) => say("killing the nodes, which have not stopped in time"),
         }
     }
     cluster.kill_all().await;
-}
-
-/// A reason to stop.
-enum StopRequest {
-    Signal(Signal),
-    ParentEnded,
-}
-
-/// The sources of reasons to stop.
-struct StopRequests {
-    /// The id of the process that has started this one.
-    parent: u32,
-    signals: Signals,
-}
-
-impl StopRequests {
-    async fn next(&mut self) -> StopRequest {
-        tokio::select! {
-            name = self.signals.next() => StopRequest::Signal(match name {
-                "SIGINT" => Signal::INT,
-                "SIGHUP" => Signal::HUP,
-                _ => Signal::TERM,
-            }),
-            () = parent_ended(self.parent) => StopRequest::ParentEnded,
-        }
-    }
-
-    /// Waits for a reason that follows a first one on purpose.
-    async fn next_deliberate(&mut self) {
-        tokio::select! {
-            _ = self.signals.next_deliberate() => {}
-            () = parent_ended(self.parent) => {}
-        }
-    }
-}
-
-/// The kernel's signal for this would arrive when the parent's *thread* ends, and test runners have pools of threads.
-async fn parent_ended(parent: u32) {
-    while parent_id() == parent {
-        sleep(PARENT_CHECK_INTERVAL).await;
-    }
-    say("stopping, because the process that has started dohle dev has ended");
 }
 
 /// A hidden action of this binary. It gets a process group of its own, so that Ctrl-C does not reach it.

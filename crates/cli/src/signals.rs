@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
 /// `timeout` and `make` pass a signal on to their child, which may also receive it as a member of their process group.
-const ECHO: Duration = Duration::from_secs(1);
+pub(crate) const ECHO: Duration = Duration::from_secs(1);
 
 /// SIGTERM, SIGINT and SIGHUP, which a terminal sends when it is closed.
 pub(crate) struct Signals {

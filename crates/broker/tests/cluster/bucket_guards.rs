@@ -7,6 +7,7 @@ use dohle_bucket::simulated::SimulatedBucket;
 use dohle_metadata::BucketClaim;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_model::{PartitionIndex, TopicId};
+use dohle_seams::Disk;
 use dohle_tiering::{Manifest, RebuiltManifest, Store};
 use tokio::time::sleep;
 
@@ -175,8 +176,13 @@ fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
         site.world().swap_disk(1, original);
         site.start(1).await;
         site.write(PARTITION, &VALUES[4..]).await;
+        let first_segment = "/data/archive-0/00000000000000000003.log".as_ref();
+        assert!(site.world().disk(1).facts(first_segment).unwrap().is_some());
         assert!(site.claim_bucket().await);
-        sleep(Duration::from_mins(16)).await;
+        sleep(2 * ROUNDS).await;
+        // Local retention goes on a quarter of an hour after the claim.
+        site.world().set_clock_error(1, 15 * 60 * 1000);
+        wait_for(async || site.world().disk(1).facts(first_segment).unwrap(), Option::is_none).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
         assert!(!site.manifest(PARTITION).await.set_aside.is_empty());
     });

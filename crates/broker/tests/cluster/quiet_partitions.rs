@@ -60,6 +60,8 @@ fn empty_leader_gets_the_tails_without_deleted_aborted_or_undecided_records() {
         let mut producer = site.transactional_producer("writer", Versions::NEWEST).await;
         site.place(("__transaction_state", 0), &[1]).await;
         create(site).await;
+        // These transactions have timestamps from the future, for which local retention takes the time of the file.
+        site.configure(ARCHIVE, &[("retention.ms", "-1")]).await;
         until(async || site.send(PARTITION, None, &["deleted", "a"]).await).await;
         site.wait_until_uploaded(PARTITION).await;
         site.delete_records(PARTITION, 1).await.unwrap();

@@ -8,8 +8,11 @@ use std::process::{Child, Command, ExitCode, ExitStatus};
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 
-use super::{StopRequest, StopRequests, say};
+use super::say;
+use super::stopping::{StopRequest, StopRequests};
+use crate::signals::ECHO;
 
 /// Runs the command, and returns its exit status as a shell reports it. The cluster has to serve it until it has ended,
 /// so a signal is passed on to it, and only a second one kills it.
@@ -26,25 +29,27 @@ pub(super) async fn run(
         }
     };
     let pid = Pid::from_child(&child);
-    let request = tokio::select! {
-        status = wait(&mut child) => return status.map(exit_code),
-        request = requests.next() => request,
-    };
-    match request {
-        // A terminal has sent it to the command as well, and many test runners skip their clean-up after a second one.
-        StopRequest::Signal(Signal::INT) if has_terminal() => {}
-        StopRequest::Signal(signal) => kill_process(pid, signal)?,
-        StopRequest::ParentEnded => {
-            kill_process(pid, Signal::TERM)?;
-            return Ok(ExitCode::FAILURE);
+    let mut signalled_at = None;
+    loop {
+        let request = tokio::select! {
+            status = wait(&mut child) => return status.map(exit_code),
+            request = requests.next() => request,
+        };
+        match (request, signalled_at) {
+            // A terminal has sent it to the command as well, which may be a debugger that goes on.
+            (StopRequest::Signal(Signal::INT), _) if has_terminal() => {}
+            (StopRequest::Signal(signal), None) => {
+                kill_process(pid, signal)?;
+                signalled_at = Some(Instant::now());
+            }
+            (StopRequest::Signal(_), Some(at)) if at.elapsed() < ECHO => {}
+            (StopRequest::Signal(_), Some(_)) => child.kill()?,
+            (StopRequest::ParentEnded, _) => {
+                kill_process(pid, Signal::TERM)?;
+                return Ok(ExitCode::FAILURE);
+            }
         }
     }
-    tokio::select! {
-        status = wait(&mut child) => return status.map(exit_code),
-        () = requests.next_deliberate() => {}
-    }
-    child.kill()?;
-    Ok(exit_code(child.wait()?))
 }
 
 async fn wait(child: &mut Child) -> anyhow::Result<ExitStatus> {
