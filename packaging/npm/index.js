@@ -34,7 +34,11 @@ function argumentsOf({ nodes, topics = [], overrides = {}, data, verbose, ...unk
  * @returns {Promise<Cluster>}
  */
 async function start(options = {}) {
-  const child = spawn(binary, ['dev', '--port=0', '--json', ...argumentsOf(options)], { stdio: ['ignore', 'pipe', 'pipe'] })
+  // Detached, it survives Ctrl-C, after which tests still clean up. It ends with this process anyway.
+  const child = spawn(binary, ['dev', '--port=0', '--json', ...argumentsOf(options)], {
+    stdio: ['ignore', 'pipe', 'pipe'],
+    detached: true
+  })
   const handles = [child, /** @type {Socket} */ (child.stdout), /** @type {Socket} */ (child.stderr)]
   let messages = ''
   child.stderr.setEncoding('utf8').on('data', text => {

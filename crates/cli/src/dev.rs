@@ -114,9 +114,9 @@ async fn serve(
         _ = requests.next() => bail!("stopped before the cluster was ready"),
     }
     let addresses = Addresses { cluster, console: console.as_ref().map(Console::url), control: listener.local_addr()? };
-    // The cluster also works if nobody reads this.
     match (options.json, options.command.is_empty()) {
-        (true, _) => drop(writeln!(io::stdout(), "{}", addresses.json())),
+        // The program that has asked for them may have ended.
+        (true, _) => writeln!(io::stdout(), "{}", addresses.json()).context("cannot print the addresses")?,
         (false, true) => drop(writeln!(io::stdout(), "{}", addresses.text())),
         (false, false) => say(&addresses.brief()),
     }

@@ -1,4 +1,4 @@
-//! The manifests, indexes and tails of tiered storage. The input gets a right checksum, so that it reaches the decoders.
+//! The manifests, indexes and tails of tiered storage. The input gets a right checksum, to reach the decoders.
 
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, Uuid};
 use dohle_tiering::encoding::{seal, unseal};

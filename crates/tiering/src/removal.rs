@@ -172,7 +172,7 @@ impl BucketRemoval {
         image.topic_by_id(topic).is_none().then_some(Self(Objects::DeletedTopic(topic)))
     }
 
-    /// The tails in an object, apart from the `needed` ones, whose records no manifest lists and which have not expired.
+    /// The tails in an object, apart from the `needed` ones, whose records are neither listed nor expired.
     pub(crate) fn obsolete_tails(key: String, needed: &[Tail]) -> Self {
         Self(Objects::ObsoleteTails(key, (!needed.is_empty()).then(|| Tail::encode_all(needed))))
     }

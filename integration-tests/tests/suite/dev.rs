@@ -179,6 +179,8 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
     let dev = Dev::start(folder, "--data . --topic orders")?;
     ensure!(dev.observer()?.records("orders")?.len() == 2, "two records were acknowledged");
     dev.stop()?;
+    fs::remove_dir_all(folder.join("node-2"))?;
+    ensure!(run(folder, "--data . -- true")?.text().contains("node-2 is missing"));
     ensure!(fs::read(folder.join("notes"))? == b"mine");
     Ok(())
 }

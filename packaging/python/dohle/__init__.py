@@ -1,4 +1,4 @@
-"""Starts a Kafka-compatible cluster for tests. It is a thin layer over `dohle dev`, whose binary this package contains."""
+"""Starts a Kafka-compatible cluster for tests. It is a thin layer over `dohle dev`, and contains that binary."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ class Cluster:
     def __init__(self, arguments: list[str]) -> None:
         command = [str(BINARY), "dev", "--port=0", "--json", *arguments]
         pipe = subprocess.PIPE
-        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+        # In its own session, it survives Ctrl-C, after which tests still clean up. It ends with this process anyway.
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, start_new_session=True
+        )
         self._messages: deque[str] = deque(maxlen=_LINES_KEPT)
         self._reader = threading.Thread(target=self._forward_messages, daemon=True)
         self._reader.start()

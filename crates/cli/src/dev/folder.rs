@@ -71,6 +71,7 @@ impl Folder {
             node_count.is_none_or(|count| count == found_count),
             "--data: the cluster in {shown} was made with --nodes {found_count}: keep that, or name another folder"
         );
+        check_complete(path, found_count)?;
         Ok(Self {
             path: LiveDisk.absolute(path)?,
             cluster_id,
@@ -108,6 +109,18 @@ impl Folder {
 
 fn node_folder(parent: &Path, id: u8) -> PathBuf {
     parent.join(format!("node-{id}"))
+}
+
+/// Refuses a cluster that has lost a node's folder. Its partitions might wait for an operator's election.
+fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
+    let paths = (1..=node_count).map(|id| node_folder(folder, id));
+    let missing: Vec<_> = paths.filter(|path| matches!(LiveDisk.facts(path), Ok(None))).collect();
+    match missing.first() {
+        Some(first) if missing.len() < usize::from(node_count) => {
+            bail!("--data: {} is missing: put it back, or begin anew with another folder", first.display())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn read_cluster(file: &Path) -> anyhow::Result<(String, u8)> {

@@ -79,7 +79,7 @@ fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bo
 }
 
 impl Plan {
-    /// Only reads. `defaults` are those of the new brokers. With `reads_all`, it also downloads and verifies all records.
+    /// Only reads. `defaults` are those of the new brokers. With `reads_all`, it also verifies all records.
     ///
     /// # Errors
     /// If the bucket fails, or has no usable backup of the metadata.
