@@ -18,8 +18,9 @@ mod stopping;
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, ExitStatus};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -188,7 +189,9 @@ async fn stop(cluster: &DevCluster<'_>, requests: &mut StopRequests) {
 
 /// A hidden action of this binary. It gets a process group of its own, so that Ctrl-C does not reach it.
 fn own_process(action: &str) -> anyhow::Result<Command> {
-    let mut command = Command::new(std::env::current_exe().context("cannot find the binary")?);
+    // Linux forgets the path once a build or an installation has replaced the file.
+    static BINARY: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
+    let mut command = Command::new(BINARY.as_ref().context("cannot find the binary")?);
     command.arg0("dohle").args(["dev", action]).process_group(0);
     Ok(command)
 }

@@ -36,7 +36,7 @@ impl<'a> DevCluster<'a> {
             // The nodes do not get the properties of the console, so they could not report a misspelt one.
             let (config, warnings) = layout::resolve(self.layout.overrides.iter().chain(&properties))?;
             warnings.iter().filter(|_| id == 1).for_each(|warning| say(warning));
-            if LiveDisk.facts(&log_dir)?.is_none() {
+            if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
                 empty_directories::format_as(&config, &self.folder.cluster_id, None, Voters::Static)?;
             }
         }

@@ -111,13 +111,15 @@ fn node_folder(parent: &Path, id: u8) -> PathBuf {
     parent.join(format!("node-{id}"))
 }
 
-/// Refuses a cluster that has lost a node's folder. Its partitions might wait for an operator's election.
+/// Refuses a cluster that has run, and has lost a node's folder. Its partitions might wait for an operator's election.
 fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
-    let paths = (1..=node_count).map(|id| node_folder(folder, id));
-    let missing: Vec<_> = paths.filter(|path| matches!(LiveDisk.facts(path), Ok(None))).collect();
-    match missing.first() {
-        Some(first) if missing.len() < usize::from(node_count) => {
-            bail!("--data: {} is missing: put it back, or begin anew with another folder", first.display())
+    let paths: Vec<_> = (1..=node_count).map(|id| node_folder(folder, id)).collect();
+    let has_partitions = |path: &PathBuf| {
+        LiveDisk.list(path).is_ok_and(|entries| entries.iter().any(|it| it.name.starts_with("__consumer_offsets-")))
+    };
+    match paths.iter().find(|path| matches!(LiveDisk.facts(path), Ok(None))) {
+        Some(missing) if paths.iter().any(has_partitions) => {
+            bail!("--data: {} is missing: put it back, or begin anew with another folder", missing.display())
         }
         _ => Ok(()),
     }
