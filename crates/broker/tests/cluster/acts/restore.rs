@@ -148,6 +148,13 @@ async fn back_up(stage: &Stage<'_>, offset: i64) {
         let is_written = async || bucket.keys().iter().filter(|key| key.contains(backup)).any(is_marked);
         wait_for(is_written, |is_written| *is_written).await;
     }
+    // The commit may have created the topic, and a restore refuses a partition of it that has no backup yet.
+    let topics = until(async || site.ask_any(async |client| client.metadata().await).await).await.topics;
+    let of_offsets = topics.iter().filter(|topic| topic.name.as_deref() == Some("__consumer_offsets"));
+    for partition in of_offsets.flat_map(|topic| &topic.partitions) {
+        let name = format!("/backups/offsets/{}", partition.partition_index);
+        wait_for(async || bucket.keys(), |keys| keys.iter().any(|key| key.ends_with(&name))).await;
+    }
     for partition in PARTITIONS {
         let epochs = async || {
             let placement = until(async || site.placement(partition).await).await;
