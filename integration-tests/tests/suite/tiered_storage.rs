@@ -44,7 +44,7 @@ pub(crate) fn trials() -> Vec<Trial> {
             let mut site = Site { bootstrap: nodes.bootstrap(), nodes, store, tools };
             site.play(has_guards).with_context(|| format!("the logs end with:\n{}", site.nodes.last_words()))
         };
-        trial_with_brokers(&format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"), move || {
+        trial_with_brokers(format!("tiered_storage::records_survive_kills_of_brokers_and_{name}"), move || {
             with_tools(test)
         })
     };
