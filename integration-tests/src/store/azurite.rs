@@ -66,7 +66,8 @@ impl Store for Azurite {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.folder).env("AZURITE_ACCOUNTS", format!("{ACCOUNT}:{ACCOUNT_KEY}"));
         command.args(["--blobHost", self.host, "--blobPort", &self.port.to_string()]);
-        command.args(["--silent", "--disableTelemetry", "--skipApiVersionCheck"]);
+        // It does not verify the checksums of uploads, and otherwise refuses them.
+        command.args(["--loose", "--silent", "--disableTelemetry", "--skipApiVersionCheck"]);
         let address = self.address();
         self.process.insert(Running::start("Azurite", command)?).wait_until_listening(&address)
     }
