@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message as _;
@@ -28,9 +28,13 @@ pub(crate) fn round_trip(bootstrap: &str, topic: &str) -> Result<Value> {
     }
     let consumer: BaseConsumer = config.set("group.id", "bench").set("auto.offset.reset", "earliest").create()?;
     consumer.subscribe(&[topic])?;
-    let message = consumer.poll(LIMIT).context("the record has not arrived")??;
-    ensure!(message.payload() == Some(VALUE.as_bytes()), "another record has arrived");
-    drop(message);
+    loop {
+        ensure!(began.elapsed() < LIMIT, "the record has not arrived after {LIMIT:?}");
+        if let Some(message) = consumer.poll(POLL) {
+            ensure!(message?.payload() == Some(VALUE.as_bytes()), "another record has arrived");
+            break;
+        }
+    }
     drop(consumer);
     Ok(json!({ "seconds": began.elapsed().as_secs_f64(), "records": 1 }))
 }

@@ -29,8 +29,8 @@ use crate::store::Store;
 const TOKEN: &str = "token";
 /// The longest time between two renewals.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
-/// The time after a claim in which all leaders take over their manifests, in milliseconds.
-const DISTRUST_MS: u64 = 15 * 60 * 1000;
+/// After a claim, all leaders take over their manifests within so many of their longest pauses between attempts.
+const DISTRUST_PAUSES: u32 = 20;
 /// How long a token that another broker has written may take to reach this one's metadata.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -167,7 +167,8 @@ impl Services {
             }
         };
         let now_ms = self.environment.clock.now_ms();
-        let claimed_ms = stored.claimed_ms.filter(|ms| now_ms.abs_diff(*ms) < DISTRUST_MS);
+        let distrust = self.config().retry_backoff_max.saturating_mul(DISTRUST_PAUSES);
+        let claimed_ms = stored.claimed_ms.filter(|ms| Duration::from_millis(now_ms.abs_diff(*ms)) < distrust);
         store.write_token(token, claimed_ms, stored.version.as_ref()).await?;
         store.forget_token_check();
         self.look_again.notify_one();

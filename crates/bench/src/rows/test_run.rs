@@ -28,7 +28,7 @@ impl Case for TestRun {
         let (name, size, goal) =
             if self.nodes == 1 { ("test-run", "one node", 0.5) } else { ("test-run-cluster", "three nodes", 1.5) };
         let about = format!(
-            "format and start {size}, create a topic, produce a record and consume it in a group with librdkafka, kill \
+            "format and start {size}, create a topic of one partition, produce a record and consume it in a group with librdkafka, kill \
              the nodes and delete their data. Dohle runs as `dohle dev`; Kafka has no rebalance delay either, and as few \
              partitions for offsets"
         );
@@ -50,7 +50,7 @@ impl Case for TestRun {
         let began = Instant::now();
         let report = match context.launcher.dev_command() {
             Some(mut dev) => {
-                dev.args([format!("--nodes={}", self.nodes), format!("--topic={TOPIC}:3")]).env("TMPDIR", context.work);
+                dev.args([format!("--nodes={}", self.nodes), format!("--topic={TOPIC}")]).env("TMPDIR", context.work);
                 context.clients.librdkafka()?.round_trip_within(dev, TOPIC)?
             }
             None => {
@@ -73,11 +73,11 @@ impl TestRun {
         if self.nodes == 1 {
             let command = launcher.single(&folder, context.own_address)?.settings(&settings).format()?.command(1)?;
             let mut running = Running::start(launcher.name(), command, &folder, context.own_address)?;
-            running.await_ready()?.create_topic(TOPIC, 3, &[])?;
+            running.await_ready()?.create_topic(TOPIC, 1, &[])?;
             return round_trip(running.address());
         }
         let cluster = Cluster::start(launcher, &folder, context.cluster_address, false, &settings)?;
-        cluster.create_topic(TOPIC, &Cluster::SPREAD)?;
+        cluster.create_topic(TOPIC, &Cluster::SPREAD[..1])?;
         round_trip(cluster.address(1))
     }
 }

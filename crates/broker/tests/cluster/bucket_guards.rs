@@ -180,8 +180,6 @@ fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
         assert!(site.world().disk(1).facts(first_segment).unwrap().is_some());
         assert!(site.claim_bucket().await);
         sleep(2 * ROUNDS).await;
-        // Local retention goes on a quarter of an hour after the claim.
-        site.world().set_clock_error(1, 15 * 60 * 1000);
         wait_for(async || site.world().disk(1).facts(first_segment).unwrap(), Option::is_none).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
         assert!(!site.manifest(PARTITION).await.set_aside.is_empty());

@@ -150,7 +150,7 @@ fn stale_leader_is_replaced_by_the_backup_even_if_it_crashes_meanwhile() {
 }
 
 #[test]
-fn backup_ends_at_a_missing_object_and_its_rest_is_kept() {
+fn backup_ends_at_a_missing_object_only_if_the_operator_waives_the_wait() {
     simulate_with_bucket(1, QUICK, async |site| {
         prepare(site).await;
         let keys: Vec<String> = (0..20).map(|number| format!("key{number}")).collect();
@@ -162,6 +162,11 @@ fn backup_ends_at_a_missing_object_and_its_rest_is_kept() {
         let is_lost = |key: &String| key.contains(&segments[1].id.to_string()) && key.ends_with(".log");
         bucket.remove(&bucket.keys().into_iter().find(is_lost).unwrap());
         site.replace_disks(STATE, &[3, 2]).await;
+        sleep(ROUNDS).await;
+        assert!(site.send(STATE, None, &["early"]).await.is_err());
+        site.kill(3);
+        site.world().reconfigure(3, "\nremote.log.election.wait.ms=0\n");
+        site.elect_after_outage(STATE, 3).await;
         assert_eq!(site.read(STATE).await.end, segments[1].offsets.start.0);
         wait_for(async || site.manifest(STATE).await.set_aside.len(), |count| *count == segments.len()).await;
     });

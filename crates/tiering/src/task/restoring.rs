@@ -54,6 +54,7 @@ impl ReplicaTask {
             self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
         let is_empty = self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored();
         let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
+        let is_empty = is_empty || self.partition.reader().is_half_restored();
         match filled {
             Ok(()) => {}
             // Waiting would not help, and a leader never replaces such a manifest.
@@ -169,8 +170,8 @@ impl ReplicaTask {
                 wait.backup = first;
             }
             match self.append_backup(wait.epoch, manifest).await {
-                // Passing over the object might bring back deleted keys and aborted records.
-                Err(error) if error.is_damage() => tracing::error!(
+                // Ending here brings back the keys that were deleted later, so only the operator may choose that.
+                Err(error) if error.is_damage() && wait.is_waived => tracing::error!(
                     %topic_partition,
                     %error,
                     first_offset = self.log_end().offset.0,
