@@ -24,6 +24,9 @@ const TOPIC: &str = "filling";
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let suite = Arc::clone(suite);
     vec![trial_with_brokers("full_disks::producers_continue_once_there_is_room", move || {
+        if std::env::var_os("DOHLE_PORTABLE").is_some_and(|value| value == "1") {
+            return Ok(Completion::ignored_with("SKIPPED: only Linux allocates the spare space for a start"));
+        }
         let family = suite.families.iter().find(|family| family.name() == "librdkafka").context("no librdkafka")?;
         let folder = TempDir::with_prefix("dohle-disk-")?;
         let Ok(disk) = SmallDisk::mount(folder.path()) else {
