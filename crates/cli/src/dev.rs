@@ -4,6 +4,7 @@
 //! `dohle dev`: the nodes and the owner of the temporary folder notice by themselves that it is gone.
 
 mod addresses;
+mod ancestors;
 mod cluster;
 mod command;
 mod control;

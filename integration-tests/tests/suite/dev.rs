@@ -153,8 +153,13 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
 }
 
 fn nothing_outlives_a_kill(folder: &Path) -> Result<()> {
-    // The first kills `dohle dev` itself, and the second the test runner that has started it.
-    for line in ["exec \"$0\" dev --port 0 --json --nodes 2", "\"$0\" dev --port 0 --json --nodes 2; :"] {
+    // The first kills `dohle dev` itself, and the others the test runner that has started it.
+    for line in [
+        "exec \"$0\" dev --port 0 --json --nodes 2",
+        "\"$0\" dev --port 0 --json --nodes 2; :",
+        "sh -c '\"$0\" dev --port 0 --json --nodes 2; :' \"$0\"; :",
+        "setsid sh -c '\"$0\" dev --port 0 --json --nodes 2; :' \"$0\"; :",
+    ] {
         let dev = Dev::start_with(shell(folder, line)?)?;
         dev.control("freeze", 2)?;
         dev.process.signal(Signal::KILL);

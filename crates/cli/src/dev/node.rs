@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::process::{Child, ExitCode, ExitStatus, Stdio};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -25,6 +26,7 @@ const CAP_NOTE: &str = ", because of replication.factor.cap";
 pub(super) struct NodeProcess {
     process: Child,
     is_frozen: bool,
+    thawer: Option<Thawer>,
     last_lines: Arc<Mutex<VecDeque<String>>>,
     log_reader: JoinHandle<()>,
 }
@@ -45,7 +47,7 @@ impl NodeProcess {
         let log = Receiver::from_owned_fd(process.stderr.take().context("no pipe")?.into())?;
         let last_lines = Arc::default();
         let log_reader = tokio::spawn(read_log(id, log, Arc::clone(&last_lines), is_verbose));
-        Ok(Self { process, is_frozen: false, last_lines, log_reader })
+        Ok(Self { process, is_frozen: false, thawer: None, last_lines, log_reader })
     }
 
     pub(super) fn pid(&self) -> u32 {
@@ -63,6 +65,9 @@ impl NodeProcess {
 
     /// Returns when the process has stopped.
     pub(super) fn freeze(&mut self) -> io::Result<()> {
+        if dohle_seams::os::is_portable() && self.thawer.is_none() {
+            self.thawer = Some(Thawer::start(self.pid())?);
+        }
         if self.signal(Signal::STOP)? {
             let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(&self.process)), changes))?;
@@ -73,6 +78,7 @@ impl NodeProcess {
 
     pub(super) fn thaw(&mut self) -> io::Result<()> {
         self.is_frozen = false;
+        self.thawer = None;
         self.signal(Signal::CONT).map(drop)
     }
 
@@ -108,6 +114,25 @@ impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.kill();
         let _ = self.process.wait();
+    }
+}
+
+/// Continues a frozen node when it is dropped or `dohle dev` is killed. Only Linux kills a process with its parent, so
+/// elsewhere the node has to run to notice that.
+struct Thawer(Child);
+
+impl Thawer {
+    fn start(node: u32) -> io::Result<Self> {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "read _; kill -CONT \"$0\"", &node.to_string()]).process_group(0);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
+    }
+}
+
+impl Drop for Thawer {
+    fn drop(&mut self) {
+        // This closes its stdin first.
+        let _ = self.0.wait();
     }
 }
 

@@ -1,6 +1,6 @@
-//! The reasons for `dohle dev` to stop: signals, and the end of the process that has started it.
+//! The reasons for `dohle dev` to stop: signals, and the end of the processes that have started it.
 
-use std::os::unix::process::{CommandExt, parent_id};
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use dohle_seams::live::LiveDisk;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
+use super::ancestors::Ancestors;
 use super::say;
 use crate::signals::Signals;
 
-/// How often `dohle dev` looks whether its parent still lives.
+/// How often `dohle dev` looks whether the processes that have started it still live.
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A reason to stop.
@@ -23,16 +24,14 @@ pub(super) enum StopRequest {
 
 /// The sources of reasons to stop.
 pub(super) struct StopRequests {
-    /// The id of the process that has started this one, unless that had ended before this one could ask.
-    parent: Option<u32>,
+    ancestors: Ancestors,
     signals: Signals,
     is_interrupted: bool,
 }
 
 impl StopRequests {
     pub(super) fn listen() -> anyhow::Result<Self> {
-        let parent = Some(parent_id()).filter(|_| !is_adopted());
-        Ok(Self { parent, signals: Signals::listen(&LiveDisk)?, is_interrupted: false })
+        Ok(Self { ancestors: Ancestors::find(), signals: Signals::listen(&LiveDisk)?, is_interrupted: false })
     }
 
     pub(super) async fn next(&mut self) -> StopRequest {
@@ -42,7 +41,7 @@ impl StopRequests {
                 "SIGHUP" => Signal::HUP,
                 _ => Signal::TERM,
             }),
-            () = parent_ended(self.parent) => StopRequest::ParentEnded,
+            () = ancestor_ended(&self.ancestors) => StopRequest::ParentEnded,
         };
         self.is_interrupted |= request == StopRequest::Signal(Signal::INT);
         request
@@ -62,24 +61,11 @@ impl StopRequests {
     }
 }
 
-/// The kernel's signal for this would arrive when the parent's *thread* ends, and test runners have pools of threads.
-async fn parent_ended(parent: Option<u32>) {
-    while parent == Some(parent_id()) {
+async fn ancestor_ended(ancestors: &Ancestors) {
+    loop {
+        if let Some(process) = ancestors.ended() {
+            return say(&format!("stopping, because {process} has ended"));
+        }
         sleep(PARENT_CHECK_INTERVAL).await;
     }
-    say("stopping, because the process that has started dohle dev has ended");
-}
-
-/// Whether the parent cannot have started this process: a child is in the session of its parent, or leads its own.
-#[cfg(target_os = "linux")]
-fn is_adopted() -> bool {
-    use procfs::process::Process;
-    let Ok(own) = Process::myself().and_then(|process| process.stat()) else { return false };
-    let parent = Process::new(own.ppid).and_then(|process| process.stat());
-    own.session != own.pid && parent.is_ok_and(|parent| parent.session != own.session)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn is_adopted() -> bool {
-    false
 }
