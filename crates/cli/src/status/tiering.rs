@@ -164,6 +164,13 @@ mod tests {
     }
 
     #[test]
+    fn broker_without_the_bucket_of_the_others_is_a_problem() {
+        let (text, is_healthy) = shown([with(led()), Response::default()]);
+        assert!(!is_healthy && text.contains("on broker 2, so compacted topics"), "{text}");
+        assert!(shown([Response::default(), Response::default()]).1);
+    }
+
+    #[test]
     fn outage_is_one_problem() {
         let error = || Some("refused".to_owned());
         let late = RemoteEntry { overdue_partitions: 1, problem: error(), ..led() };

@@ -19,6 +19,8 @@ pub struct RemoteStorage {
     pub buckets: BTreeMap<i32, BucketState>,
     /// The brokers that have replicas of tiered topics, but no bucket.
     pub without_bucket: Vec<i32>,
+    /// The other brokers that have none.
+    pub unconfigured: Vec<i32>,
     /// The sums of the tiered or backed up topics that the client may describe.
     pub topics: BTreeMap<String, TieredLog>,
     /// The compacted topics that a restore would lack.
@@ -147,7 +149,9 @@ impl RemoteStorage {
                 copy_max_age: time_in(response.copy_max_age_ms),
             };
             self.buckets.insert(broker, bucket);
-        } else if !response.entries.is_empty() {
+        } else if response.entries.is_empty() {
+            self.unconfigured.push(broker);
+        } else {
             self.without_bucket.push(broker);
         }
     }
@@ -173,6 +177,9 @@ impl RemoteStorage {
         let mut findings = Vec::new();
         if !self.without_bucket.is_empty() {
             findings.push(TieringFinding::NoBucket(self.without_bucket.clone()));
+        }
+        if !self.unconfigured.is_empty() && !self.buckets.is_empty() {
+            findings.push(TieringFinding::BucketPartlySet(self.unconfigured.clone()));
         }
         let unusable = self.buckets.iter().filter_map(|(id, it)| Some((*id, it.problem.as_ref()?)));
         findings.extend(together(unusable).map(|(brokers, reason)| TieringFinding::BucketUnusable(brokers, reason)));
@@ -209,6 +216,8 @@ fn together<'a, T>(problems: impl Iterator<Item = (T, &'a String)>) -> Option<(V
 pub enum TieringFinding {
     /// These brokers have replicas of tiered topics, but no bucket.
     NoBucket(Vec<i32>),
+    /// These brokers have no bucket, although others have one.
+    BucketPartlySet(Vec<i32>),
     /// These brokers cannot use the bucket, the first one for this reason.
     BucketUnusable(Vec<i32>, String),
     /// Uploads, deletions or downloads fail in these topics, in the first one for this reason.
@@ -227,6 +236,7 @@ impl TieringFinding {
     pub(super) fn code(&self) -> FindingCode {
         match self {
             Self::NoBucket(_) => FindingCode::BucketNotSet,
+            Self::BucketPartlySet(_) => FindingCode::BucketPartlySet,
             Self::BucketUnusable(..) => FindingCode::BucketUnusable,
             Self::TopicsFailing(..) => FindingCode::TieringFails,
             Self::UploadsOverdue(..) => FindingCode::UploadsOverdue,
@@ -239,6 +249,7 @@ impl TieringFinding {
     pub(super) fn subject(&self) -> Subject<'_> {
         match self {
             Self::NoBucket(ids)
+            | Self::BucketPartlySet(ids)
             | Self::BucketUnusable(ids, _)
             | Self::BackupsBehind(ids, _)
             | Self::BucketsDiffer(ids, _)
@@ -249,7 +260,7 @@ impl TieringFinding {
 
     pub(super) fn remedy(&self) -> &'static str {
         match self {
-            Self::NoBucket(_) => {
+            Self::NoBucket(_) | Self::BucketPartlySet(_) => {
                 "Restart with remote.log.storage.system.enable=true and the rsm.config settings of the cluster's bucket."
             }
             Self::BucketUnusable(..) => {
@@ -282,6 +293,11 @@ impl fmt::Display for TieringFinding {
             Self::NoBucket(ids) => {
                 write!(f, "no bucket is set on {}, so replicas of tiered topics are offline", named("broker", ids))
             }
+            Self::BucketPartlySet(ids) => write!(
+                f,
+                "no bucket is set on {}, so compacted topics and committed offsets are not backed up there",
+                named("broker", ids)
+            ),
             Self::BucketUnusable(ids, reason) => write!(f, "{} cannot use the bucket: {reason}", named("broker", ids)),
             Self::TopicsFailing(names, reason) => {
                 write!(f, "tiered storage fails in {}: {reason}", named("topic", names))

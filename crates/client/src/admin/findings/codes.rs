@@ -91,6 +91,7 @@ finding_codes! {
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
     TransactionsUnknown = "transactions-unknown", Unknown, Waits;
     BucketNotSet = "bucket-not-set", Critical, FailsAndWaits;
+    BucketPartlySet = "bucket-partly-set", Warning, Fails;
     BucketUnusable = "bucket-unusable", Critical, FailsAndWaits;
     TieringFails = "tiering-fails", Critical, FailsAndWaits;
     UploadsOverdue = "uploads-overdue", Warning, FailsAndWaits;
