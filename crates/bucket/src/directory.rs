@@ -15,7 +15,7 @@ use dohle_seams::{Disk, Environment, Offload, OffloadExt as _, OpenMode, Randomn
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, key};
+use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, Visitor, key};
 
 /// No key has a `~`.
 const LOCK_FILE: &str = ".~lock";
@@ -56,6 +56,12 @@ impl DirectoryBucket {
 
     fn path(&self, key: &str) -> Result<PathBuf, BucketError> {
         Ok(self.files.root.join(key::of_object(&self.prefix, key)?))
+    }
+
+    fn folder_path(&self, folder: &str) -> Result<PathBuf, BucketError> {
+        let mut path = self.files.root.clone();
+        path.extend(key::of_folder(&self.prefix, folder)?.split_terminator('/'));
+        Ok(path)
     }
 
     async fn run<T: Send + 'static>(
@@ -197,6 +203,16 @@ impl Files {
         Ok(listing)
     }
 
+    /// Returns the folders in `folder`, and its objects with their sizes.
+    fn measure(&self, folder: &Path) -> io::Result<(Vec<String>, Vec<(String, u64)>)> {
+        let Listing { folders, objects } = self.list(folder)?;
+        let mut sizes = Vec::new();
+        for name in objects {
+            sizes.extend(self.disk.facts(&folder.join(&name))?.map(|facts| (name, facts.size_bytes)));
+        }
+        Ok((folders, sizes))
+    }
+
     fn delete(&self, mut paths: Vec<PathBuf>) -> io::Result<()> {
         self.locked(|| {
             paths.iter().try_for_each(|path| found(self.disk.remove_file(path)).map(drop))?;
@@ -229,9 +245,22 @@ impl Bucket for DirectoryBucket {
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
-        let mut path = self.files.root.clone();
-        path.extend(key::of_folder(&self.prefix, folder)?.split_terminator('/'));
+        let path = self.folder_path(folder)?;
         self.run("list", folder, move |files| files.list(&path)).await
+    }
+
+    async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
+        let top = self.folder_path(folder)?;
+        let mut pending = vec![String::new()];
+        while let Some(inner) = pending.pop() {
+            let path = top.join(inner.trim_end_matches('/'));
+            let (folders, objects) = self.run("list", folder, move |files| files.measure(&path)).await?;
+            pending.extend(folders.iter().map(|name| format!("{inner}{name}/")));
+            for (name, size_bytes) in objects {
+                visitor(&format!("{inner}{name}"), size_bytes);
+            }
+        }
+        Ok(())
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {

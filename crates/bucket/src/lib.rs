@@ -52,6 +52,9 @@ pub struct Listing {
     pub objects: Vec<String>,
 }
 
+/// Takes the key of an object without the folder that is walked, and its size in bytes.
+pub type Visitor<'a> = dyn FnMut(&str, u64) + Send + 'a;
+
 /// Why an operation has failed, in words for an operator and without secrets. A write may have been applied
 /// nevertheless, or may still be applied later.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -93,6 +96,9 @@ pub trait Bucket: Send + Sync + Debug + Display {
 
     /// Lists a folder, over all pages. The top folder is the empty string, and a missing one is empty.
     async fn list(&self, folder: &str) -> Result<Listing, BucketError>;
+
+    /// Shows all objects below a folder to `visitor`, in any order. It takes one request for 1,000 of them.
+    async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError>;
 
     /// Deletes objects. One that does not exist is no error.
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError>;

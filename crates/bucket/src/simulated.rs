@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, key};
+use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, Visitor, key};
 
 /// A late write or deletion is applied within this time.
 pub const LATENESS_MAX: Duration = Duration::from_mins(1);
@@ -56,7 +56,7 @@ pub struct Counts {
     pub reads: u64,
     /// Of [`Bucket::put`] and [`Bucket::put_if`].
     pub writes: u64,
-    /// Of [`Bucket::list`].
+    /// Of [`Bucket::list`] and [`Bucket::walk`].
     pub lists: u64,
     /// Of [`Bucket::delete`].
     pub deletes: u64,
@@ -284,6 +284,17 @@ impl Bucket for SimulatedBucket {
                 }
             }
             Ok(Listing { folders: folders.into_iter().map(str::to_owned).collect(), objects })
+        })
+        .await
+    }
+
+    async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
+        self.state().count(folder, |counts| &mut counts.lists);
+        let start = key::of_object("", folder)? + "/";
+        self.request(|state| {
+            let below = state.objects.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
+            below.for_each(|(key, object)| visitor(&key[start.len()..], object.bytes.len() as u64));
+            Ok(())
         })
         .await
     }

@@ -72,6 +72,8 @@ pub struct PartitionLog {
     rolled: bool,
     /// Whether `damage-checkpoint` has what the reader knows.
     pub(crate) is_damage_saved: bool,
+    /// Whether a flush has succeeded since the log was opened.
+    pub(crate) has_flushed: bool,
     /// Counts truncations, so that a flush that has started before one does not count for later records. Wraps around.
     pub(crate) truncations: u16,
     /// A checksum of the topic id.
@@ -116,6 +118,7 @@ impl PartitionLog {
             names_changed: loaded.names_changed,
             snapshot_offset: if loaded.is_intact { log_end_offset } else { NO_SNAPSHOT },
             rolled: false,
+            has_flushed: false,
             is_damage_saved: !loaded.has_new_damage,
             truncations: 0,
             jitter_salt: crc32c::crc32c(&options.topic_id.0.0),
@@ -130,6 +133,7 @@ impl PartitionLog {
         if loaded.has_start_file {
             *remote.newest.lock() = NewestRemote::read(&log.folder).map_err(storage)?.map(Box::new);
         }
+        log.look_for_first_snapshot();
         log.publish_transactions(&log.active(), &[]);
         log.reader.set_damage(loaded.damage);
         log.change_damage(|_| ()).map_err(storage)?;
@@ -373,6 +377,7 @@ impl PartitionLog {
             return;
         }
         self.recovery_point = self.recovery_point.max(flushed.end_offset);
+        self.has_flushed = true;
         flushed.sealed.iter().for_each(|segment| segment.set_durable());
         if !flushed.sealed.is_empty() {
             self.note_synced_segments();

@@ -4,6 +4,7 @@
 //! and reads the chunks that a [`RemoteLog`] has downloaded (`chunk`, `reading`).
 
 mod chunk;
+mod first_snapshot;
 mod newest;
 mod reading;
 mod start;
@@ -96,6 +97,7 @@ pub(crate) struct RemoteState {
     pub(crate) is_unconfirmed: AtomicBool,
     /// Whether the folder has the [`RESTORING_FILE`].
     pub(crate) is_half_restored: AtomicBool,
+    pub(crate) lacks_first_snapshot: AtomicBool,
     /// Boxed because a partition must stay small.
     pub(crate) newest: Mutex<Option<Box<NewestRemote>>>,
 }

@@ -129,6 +129,7 @@ impl PartitionLog {
         self.reader.log_end_offset.store(opened.log_end_offset().0, Ordering::Release);
         self.reader.log_start_offset.store(opened.log_start_offset().0, Ordering::Release);
         self.reader.remote.has_start_file.store(false, Ordering::Release);
+        self.reader.remote.lacks_first_snapshot.store(false, Ordering::Release);
         self.publish_transactions(&self.active(), &[]);
         Ok(())
     }

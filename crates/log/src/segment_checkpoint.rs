@@ -15,6 +15,7 @@ use crate::checkpoint;
 use crate::folder::Folder;
 use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
+use crate::waiting::Waiting;
 
 const FILE_NAME: &str = "segment-checkpoint";
 
@@ -77,13 +78,27 @@ impl PartitionLog {
         self.folder.remove_if_there(&self.folder.path.join(FILE_NAME))
     }
 
-    /// Lists the sealed segments that are durable, and the active one if the log has no unsynced records.
-    pub(crate) fn note_synced_segments(&mut self) {
+    /// The part of the active segment that is known to be synced, if there is one.
+    fn synced_part(&self, active: &Arc<Segment>) -> Option<SyncedSegment> {
+        let end = self.recovery_point();
+        if end == active.next_offset() {
+            return (active.size_bytes() > 0).then(|| SyncedSegment::of(active));
+        }
+        // After a crash, the checkpoint of the recovery point may be older than a truncation.
+        if !self.has_flushed || end <= active.base_offset() {
+            return None;
+        }
+        let unsynced = active.find(end, Waiting::ForDisk).ok()?.filter(|batch| batch.base_offset == end)?;
+        Some(SyncedSegment { next_offset: end, size_bytes: unsynced.position, ..SyncedSegment::of(active) })
+    }
+
+    /// Lists what is durable, so that a start notices its loss. A flush does that only if it covers a sealed segment.
+    /// Blocks.
+    pub fn note_synced_segments(&mut self) {
         let segments = self.reader.segments.load_full();
         let (active, sealed) = segments.split_last().expect("a log has a segment at least");
-        let is_active_synced = active.size_bytes() > 0 && self.recovery_point() == active.next_offset();
-        let durable = sealed.iter().filter(|segment| segment.is_durable()).chain(is_active_synced.then_some(active));
-        let listed: Vec<_> = durable.map(SyncedSegment::of).collect();
+        let durable = sealed.iter().filter(|segment| segment.is_durable()).map(SyncedSegment::of);
+        let listed: Vec<_> = durable.chain(self.synced_part(active)).collect();
         if listed.is_empty() {
             return;
         }

@@ -17,8 +17,8 @@ pub enum TieringError {
     /// The key of an object that has to exist.
     #[error("the object {0} is missing")]
     Missing(String),
-    /// A listing lacks segments that the manifest has.
-    #[error("the bucket lacks {count} of the listed segments, beginning with {first}: check its lifecycle rules")]
+    /// A listing lacks objects of segments that the manifest has.
+    #[error("the bucket lacks objects of {count} of the listed segments, first in {first}: check its lifecycle rules")]
     SegmentsMissing {
         /// Their number.
         count: usize,

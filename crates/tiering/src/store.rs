@@ -1,6 +1,6 @@
 //! The part of the bucket that belongs to one cluster: the names of its objects, and who may write them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -191,6 +191,21 @@ impl Store {
     }
 }
 
+/// What a listing has found of one segment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SegmentObjects {
+    has_index: bool,
+    has_snapshot: bool,
+    chunk_bytes: u64,
+}
+
+impl SegmentObjects {
+    /// Whether they are all objects of `segment`.
+    pub(crate) fn are_complete(&self, segment: &RemoteSegment) -> bool {
+        self.has_index && self.has_snapshot && self.chunk_bytes >= u64::from(segment.stored_bytes)
+    }
+}
+
 /// The folder of a partition: its manifest, and a folder for each segment.
 #[derive(Clone, Debug)]
 pub struct RemotePartition {
@@ -283,12 +298,21 @@ impl RemotePartition {
         &self,
         manifest: &Manifest,
     ) -> Result<(LogState, Option<TieringError>), TieringError> {
+        self.state_before(manifest, Offset(i64::MAX)).await
+    }
+
+    /// Like [`Self::restorable_state`], among the segments that end at or before `end`.
+    pub(crate) async fn state_before(
+        &self,
+        manifest: &Manifest,
+        end: Offset,
+    ) -> Result<(LogState, Option<TieringError>), TieringError> {
         let log_start_offset = manifest.offsets.start;
         let epochs = manifest.epochs.clone();
         let mut state =
             LogState { log_start_offset, offset: log_start_offset, epochs, producer_snapshot: Bytes::new() };
         let mut damage = None;
-        for (skipped_count, segment) in manifest.restorable().enumerate() {
+        for (skipped_count, segment) in manifest.restorable().filter(|it| it.stored_end <= end).enumerate() {
             if let Some(damage) = damage.take_if(|_| skipped_count > SKIPPED_SEGMENTS_MAX) {
                 return Err(damage);
             }
@@ -308,6 +332,22 @@ impl RemotePartition {
             Some(damage) if state.offset == log_start_offset => Err(damage),
             damage => Ok((state, damage)),
         }
+    }
+
+    /// Lists the objects of all segments that have any, whether or not the manifest has them.
+    pub(crate) async fn segment_objects(&self) -> Result<BTreeMap<SegmentId, SegmentObjects>, TieringError> {
+        let mut segments = BTreeMap::<_, SegmentObjects>::new();
+        let mut note = |key: &str, size_bytes: u64| {
+            let Some((folder, name)) = key.split_once('/') else { return };
+            let Some(objects) = SegmentId::parse(folder).map(|id| segments.entry(id).or_default()) else { return };
+            match name {
+                "index" => objects.has_index = true,
+                "snapshot" => objects.has_snapshot = true,
+                _ => objects.chunk_bytes += size_bytes,
+            }
+        };
+        self.store.bucket.walk(&self.folder, &mut note).await?;
+        Ok(segments)
     }
 
     /// Lists the segments that have a folder, whether or not the manifest has them.

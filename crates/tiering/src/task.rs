@@ -1,6 +1,7 @@
 //! The task of a tiered or compacted replica. Each round does what its role asks for, one step after the other.
 
 mod backing_up;
+mod first_snapshot;
 mod garbage;
 mod leading;
 mod progress;
@@ -126,6 +127,9 @@ impl ReplicaTask {
         }
         if config.remote_storage_enable && !reader.was_tiered() && !reader.is_unconfirmed() {
             self.on_disk(|partition| partition.change_log(|log| log.begin_tiering())).await?;
+        }
+        if config.remote_storage_enable && reader.lacks_first_snapshot() {
+            self.restore_first_snapshot().await?;
         }
         // The local start of a follower may be higher, and must not outlast a return to tiering.
         if epoch.is_some() && self.partition.gives_up_remote_records() {

@@ -12,6 +12,7 @@ use dohle_tiering::{Manifest, RebuiltManifest, Store};
 use tokio::time::sleep;
 
 use crate::archive::ARCHIVE;
+use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, UNCLEAN};
 use crate::site::records::LATEST;
 use crate::site::{Layout, ONE, Site, simulate_with_bucket, until, wait_for};
@@ -104,6 +105,22 @@ fn sole_replica_needs_no_bucket_for_its_local_records_after_a_power_cut() {
         assert!(end >= 9);
         assert_eq!(site.list_offset(PARTITION, since_ms).await, Ok(end));
         assert_eq!(site.list_offset(PARTITION, MAX_TIMESTAMP).await, Ok(end));
+    });
+}
+
+#[test]
+fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
+    simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=1000\n", ..ONE }, async |site| {
+        site.create_topic(ARCHIVE, 1, &[("remote.storage.enable", "true")]).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 10).await;
+        // The next checkpoint of the high watermarks vouches for the lists of segments.
+        sleep(ROUNDS).await;
+        site.write(PARTITION, &["unsynced"]).await;
+        site.kill(1);
+        site.wound_at(1, PARTITION, 5, Wound::Cut(0));
+        site.start(1).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
     });
 }
 
@@ -231,18 +248,24 @@ fn manifests_keep_their_released_format_below_the_level_of_the_guards() {
 }
 
 #[test]
-fn vanished_segment_is_reported_without_a_reader() {
-    simulate_with_bucket(1, ONE, async |site| {
-        create(site).await;
-        site.write(PARTITION, &VALUES).await;
-        wait_for_upload(site, 9).await;
-        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
-        let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[1].id.to_string());
-        bucket.keys().iter().filter(|key| key.contains(&lost)).for_each(|key| drop(bucket.remove(key)));
-        sleep(Duration::from_secs(125)).await;
-        let problem = site.bucket_status(1, None).await.entries.remove(0).problem.unwrap();
-        assert!(problem.contains("lacks 1 of the listed segments") && problem.contains(&lost), "{problem}");
-    });
+fn vanished_object_is_reported_without_a_reader() {
+    for suffix in ["", ".log", "/index", "/snapshot"] {
+        simulate_with_bucket(1, ONE, async |site| {
+            create(site).await;
+            site.write(PARTITION, &VALUES).await;
+            wait_for_upload(site, 9).await;
+            site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+            let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[1].id.to_string());
+            for key in bucket.keys().iter().filter(|key| key.contains(&lost) && key.ends_with(suffix)) {
+                bucket.remove(key);
+            }
+            // The first listing of a leader.
+            sleep(Duration::from_mins(2)).await;
+            let problem = async || site.bucket_status(1, None).await.entries.remove(0).problem;
+            let problem = wait_for(problem, Option::is_some).await.unwrap();
+            assert!(problem.contains("of 1 of the listed segments") && problem.contains(&lost), "{problem}");
+        });
+    }
 }
 
 #[test]

@@ -239,8 +239,9 @@ fn quiet_partition_replaces_a_manifest_that_has_vanished() {
         let key = bucket.keys().into_iter().find(|key| key.ends_with("/manifest")).unwrap();
         bucket.remove(&key);
         // The first listing of a leader.
-        sleep(Duration::from_mins(2) + ROUNDS).await;
-        assert!(bucket.content(&key).is_some());
+        sleep(Duration::from_mins(2)).await;
+        wait_for(async || bucket.content(&key), Option::is_some).await;
+        site.wait_until_uploaded(STATE).await;
         site.replace_disks(STATE, &[3, 2]).await;
         assert_eq!(site.read(STATE).await.values(), ["a", "b"]);
     });
@@ -259,7 +260,7 @@ fn backup_does_not_become_the_history_of_a_tiered_topic() {
         sleep(ROUNDS).await;
         site.objects().bucket.set_outage(false);
         site.wait_until_uploaded(STATE).await;
-        sleep(ROUNDS).await;
+        wait_for(async || site.segment_offsets(2, STATE).len(), |count| *count == 1).await;
         assert_eq!(Vec::from_iter(read_state(site).await.into_keys()), ["filler", "kept"]);
     });
 }

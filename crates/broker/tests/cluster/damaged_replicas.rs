@@ -434,6 +434,42 @@ fn lost_marker_reveals_no_aborted_record() {
 }
 
 #[test]
+fn lost_first_snapshot_reveals_no_aborted_record_in_the_bucket() {
+    for (loses_records, is_clean) in [(true, true), (true, false), (false, true), (false, false)] {
+        simulate_with_bucket(8, FOUR, async |site| {
+            fill(site, &[("remote.storage.enable", "true")]).await;
+            let mut producer = site.transactional_producer("billing", Versions::NEWEST).await;
+            until(async || site.send_in_transaction(&mut producer, EVENTS, &["aborted"]).await).await;
+            site.write(EVENTS, &["k", "l", "m"]).await;
+            until(async || site.end_transaction(&mut producer, false).await).await;
+            site.write(EVENTS, &["n", "o", "p"]).await;
+            let expected = site.read_committed(EVENTS, 18).await;
+            let log = site.read(EVENTS).await;
+            let marker = *log.entries.iter().find(|(_, entry)| entry.value().is_none()).unwrap().0;
+            // The segment with the marker becomes the first local one.
+            let batches = site.stored_batches(2, EVENTS);
+            let path = &batches.iter().find(|batch| batch.offsets.contains(&marker)).unwrap().path;
+            let kept = Vec::from_iter(batches.iter().skip_while(|batch| batch.path != *path));
+            let kept_bytes: usize = kept.iter().map(|batch| batch.bytes.len()).sum();
+            site.configure(TOPIC, &[("local.retention.bytes", &kept_bytes.to_string())]).await;
+            wait_for(async || site.first_segment(2, EVENTS), |first| *first == kept[0].offsets.start).await;
+            if is_clean {
+                site.stop(2).await
+            } else {
+                site.kill(2)
+            }
+            site.wound(2, kept[0], if loses_records { Wound::LostSegment } else { Wound::LostAborted });
+            drop(site.world().disk(2).remove_file(&path.with_extension("snapshot")));
+            site.start(2).await;
+            site.check_now(2, TOPIC).await;
+            site.wait_for_repairs().await;
+            site.make_leader(EVENTS, 2, PREFERRED).await;
+            assert_eq!(site.read_committed(EVENTS, 18).await, expected);
+        });
+    }
+}
+
+#[test]
 fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
     simulate_one(9, FOUR, async |site| {
         fill(site, &[]).await;

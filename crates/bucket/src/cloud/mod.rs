@@ -26,7 +26,7 @@ use self::credentials::CurrentClient;
 use self::failure::Failure;
 use self::transport::{Checksum, Transport};
 use crate::settings::Store;
-use crate::{Bucket, BucketError, BucketSettings, Listing, Object, SettingsError, Version, key};
+use crate::{Bucket, BucketError, BucketSettings, Listing, Object, SettingsError, Version, Visitor, key};
 
 /// Ends even an operation that makes progress.
 const OPERATION_TIME_MAX: Duration = Duration::from_mins(10);
@@ -164,6 +164,22 @@ impl Bucket for CloudBucket {
         };
         let objects = listed.objects.into_iter().map(|object| object.location).collect();
         Ok(Listing { folders: names(listed.common_prefixes), objects: names(objects) })
+    }
+
+    async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
+        let path = Path::from(key::of_folder(&self.settings.prefix, folder)?);
+        self.run("list", folder, async {
+            let mut objects = self.client.get().await.store().list(Some(&path));
+            while let Some(object) = objects.next().await.transpose()? {
+                let rest =
+                    object.location.as_ref().strip_prefix(path.as_ref()).map(|rest| rest.trim_start_matches('/'));
+                if let Some(name) = rest.filter(|name| key::is_valid(name)) {
+                    visitor(name, object.size);
+                }
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {

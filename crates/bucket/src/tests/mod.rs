@@ -51,6 +51,10 @@ async fn keeps_the_contract(handles: &[Arc<dyn Bucket>]) {
     let listing = |folders, objects| Ok(Listing { folders: strings(folders), objects: strings(objects) });
     assert_eq!(bucket.list("a").await, listing(&["b", "b-1"], &["x.log", "y"]));
     assert_eq!(bucket.list("").await, listing(&["a", "ab"], &["top"]));
+    let mut walked = Vec::new();
+    bucket.walk("a", &mut |name, size_bytes| walked.push(format!("{name} {size_bytes}"))).await.unwrap();
+    walked.sort();
+    assert_eq!(walked, ["b-1/x 0", "b/c/x 70000", "x.log 210000", "y 60000"]);
 
     let mut expected = None;
     for round in 0..10 {

@@ -142,6 +142,7 @@ impl PartitionLog {
             return Ok(false);
         }
         let path = segment.path("txnindex");
+        self.look_for_first_snapshot();
         let mut producers = match producer_recovery::before_last(segments) {
             // The check after the repair of the earlier segment tries again.
             Err(_) if self.reader.has_unreadable_in(&(Offset(0)..segment.base_offset())) => return Ok(false),

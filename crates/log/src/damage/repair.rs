@@ -61,6 +61,7 @@ pub struct RepairPlan {
     segments: Vec<Arc<Segment>>,
     epochs: ExpectedEpochs,
     truncations: u16,
+    lacks_first_snapshot: bool,
     now_ms: i64,
 }
 
@@ -262,6 +263,19 @@ impl SegmentRepair {
     }
 }
 
+/// Replaces the index of a segment's aborted transactions, and moves `producers` from its base to its end.
+pub(crate) fn derive_aborted(
+    segment: &Segment,
+    producers: &mut ProducerStates,
+    damage: &KnownDamage,
+) -> io::Result<()> {
+    let mut aborted = Vec::new();
+    segment.for_each_batch(segment.base_offset(), |header, marker| {
+        aborted.extend(producer_recovery::apply(producers, header, marker));
+    })?;
+    segment.replace_aborted(&with_lost_markers(aborted, segment, damage)?)
+}
+
 /// Corrects the aborted transactions that follow from the batches of a segment by its former index, as far as holes
 /// keep these batches from telling them: a transaction may have begun or ended there.
 fn with_lost_markers(
@@ -298,6 +312,7 @@ impl PartitionLog {
     pub fn plan_repair(&self, base_offset: Offset, now_ms: i64) -> Option<RepairPlan> {
         let segments = self.reader.segments.load();
         let at = segments[..segments.len() - 1].iter().position(|segment| segment.base_offset() == base_offset)?;
+        self.look_for_first_snapshot();
         (segments[at].next_offset() <= self.recovery_point()).then(|| RepairPlan {
             folder: Arc::clone(&self.folder),
             reader: Arc::clone(&self.reader),
@@ -305,6 +320,7 @@ impl PartitionLog {
             segments: segments[..=at].to_vec(),
             epochs: ExpectedEpochs::around(&segments, at, self.reader.leader_epochs()),
             truncations: self.truncations,
+            lacks_first_snapshot: self.reader.lacks_first_snapshot(),
             now_ms,
         })
     }
@@ -323,7 +339,8 @@ impl PartitionLog {
         let old = plan.old();
         let mut segments = Vec::clone(&self.reader.segments.load());
         let at = segments.iter().position(|segment| Arc::ptr_eq(segment, old));
-        let Some(at) = at.filter(|_| self.truncations == plan.truncations) else { return Ok(None) };
+        let has_same_start = self.reader.lacks_first_snapshot() == plan.lacks_first_snapshot;
+        let Some(at) = at.filter(|_| self.truncations == plan.truncations && has_same_start) else { return Ok(None) };
         let former = old.corrupt_ranges();
         for place in findings.corrupt.iter().filter(|place| !former.contains(place)) {
             report_corrupt(&self.topic_partition, old, place);
@@ -351,7 +368,11 @@ impl PartitionLog {
 
     /// Derives the producers and the aborted transactions of the `later` segments anew, if a start has derived them
     /// from batches with a hole. `producers` is the right state at the base of the first one.
-    fn correct_producers(&mut self, later: &[Arc<Segment>], mut producers: ProducerStates) -> io::Result<()> {
+    pub(crate) fn correct_producers(
+        &mut self,
+        later: &[Arc<Segment>],
+        mut producers: ProducerStates,
+    ) -> io::Result<()> {
         let stored = later[0].read_snapshot().ok().and_then(|bytes| producer_snapshot::decode(&bytes));
         if stored.is_some_and(|stored| agree(&stored, &producers)) {
             return Ok(());
@@ -361,19 +382,14 @@ impl PartitionLog {
         for offset in self.folder.offsets_of("snapshot")?.into_iter().filter(|it| *it > later[0].base_offset()) {
             self.folder.remove_if_there(&self.folder.file(offset, "snapshot"))?;
         }
-        let damage = self.reader.known_damage();
+        let mut damage = self.reader.known_damage();
+        damage.remove_holes(&(Offset(0)..later[0].base_offset()));
         for (at, segment) in later.iter().enumerate() {
             if at > 0 {
                 let path = self.folder.file(segment.base_offset(), "snapshot");
                 disk.replace_file(&path, &producer_snapshot::encode(&producers))?;
             }
-            let mut aborted = Vec::new();
-            segment.for_each_batch(segment.base_offset(), |header, marker| {
-                aborted.extend(producer_recovery::apply(&mut producers, header, marker));
-            })?;
-            let mut own_damage = damage.clone();
-            own_damage.remove_holes(&(Offset(0)..later[0].base_offset()));
-            segment.replace_aborted(&with_lost_markers(aborted, segment, &own_damage)?)?;
+            derive_aborted(segment, &mut producers, &damage)?;
         }
         // Last, so that the next repair begins again after a crash.
         disk.replace_file(&self.folder.file(later[0].base_offset(), "snapshot"), &first_snapshot)?;

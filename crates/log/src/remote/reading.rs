@@ -85,6 +85,9 @@ impl LogReader {
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         let mut found = Vec::new();
         if !self.remote_log()?.find_aborted(range, segments[0].base_offset(), &mut found)? {
+            if self.lacks_first_snapshot() {
+                return Err(RemoteError::Unavailable("a lost producer snapshot is being restored".into()).into());
+            }
             let active = &segments[segments.len() - 1];
             active.check_unlocked(waiting).map_err(ReadError::of(active))?;
             found.extend(read_aborted(segments, range, waiting)?);

@@ -37,7 +37,7 @@ pub struct LogState {
 }
 
 impl LogState {
-    fn producers(&self) -> Option<ProducerStates> {
+    pub(super) fn producers(&self) -> Option<ProducerStates> {
         let bytes = &self.producer_snapshot;
         if bytes.is_empty() { Some(ProducerStates::default()) } else { producer_snapshot::decode(bytes) }
     }
@@ -156,6 +156,7 @@ impl PartitionLog {
         self.reader.cleaned_end.store(0, Ordering::Release);
         self.reader.first_open_transaction.store(0, Ordering::Release);
         self.reader.remote.has_start_file.store(true, Ordering::Release);
+        self.reader.remote.lacks_first_snapshot.store(false, Ordering::Release);
         self.reader.confirm();
         self.reader.segments.store(Arc::new(vec![Arc::new(segment)]));
         self.reader.log_start_offset.store(state.log_start_offset.0, Ordering::Release);

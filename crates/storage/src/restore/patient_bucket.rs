@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use dohle_bucket::{Bucket, BucketError, Listing, Object, Version};
+use dohle_bucket::{Bucket, BucketError, Listing, Object, Version, Visitor};
 use dohle_seams::Backoff;
 
 /// An operation is given up after the longest pause.
@@ -49,6 +49,11 @@ impl Bucket for PatientBucket {
 
     async fn list(&self, folder: &str) -> Result<Listing, BucketError> {
         retry(|| self.0.list(folder)).await
+    }
+
+    /// It is not repeated, because the visitor would see objects twice.
+    async fn walk(&self, folder: &str, visitor: &mut Visitor<'_>) -> Result<(), BucketError> {
+        self.0.walk(folder, visitor).await
     }
 
     async fn delete(&self, keys: &[String]) -> Result<(), BucketError> {

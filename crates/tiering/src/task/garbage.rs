@@ -8,11 +8,12 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::leading::Leadership;
+use super::upload::CHUNK_BYTES;
 use super::{Backlog, ReplicaTask};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId, UnlistedSegment};
 use crate::removal::{BucketRemoval, ManifestChange};
-use crate::status::RemoteCount;
+use crate::status::{RemoteCount, RemoteSummary};
 
 /// By this time after a failure or a change of the leader, the last write that was given up has arrived.
 const SWEEP_DELAY: Duration = Duration::from_mins(2);
@@ -20,6 +21,9 @@ const SWEEP_DELAY: Duration = Duration::from_mins(2);
 const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
 /// The same while segments are missing, which an operator may put back.
 const MISSING_INTERVAL: Duration = Duration::from_mins(15);
+/// Of a partition with more objects, only the folders are listed. Its uploads wait meanwhile, and stores list about
+/// 5,000 names a second.
+const LISTED_OBJECTS_MAX: u64 = 250_000;
 /// So many segments are deleted between two uploads.
 const DELETIONS_PER_ROUND: usize = 16;
 /// The pauses between the attempts to delete one segment. Stores do not tell a held object from other failures.
@@ -155,17 +159,27 @@ impl ReplicaTask {
         if errors.len() == DELETIONS_PER_ROUND { Err(errors.remove(0)) } else { Ok(()) }
     }
 
-    /// Finds the listed segments that have no folder, and those that this leader or an earlier one has left unlisted.
+    /// Finds the listed segments that lack objects, and those that this leader or an earlier one has left unlisted.
     /// Nobody can list the latter any more.
     async fn sweep(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
         let remote = self.replica.remote()?;
         let deletions = self.replica.services.deletions.acquire().await;
         let began = Instant::now();
-        let stored: BTreeSet<SegmentId> = remote.stored_segments().await?.into_iter().collect();
+        let RemoteSummary { segment_count, size_bytes, .. } = leadership.summary()?;
+        let is_small = 3 * segment_count as u64 + size_bytes / CHUNK_BYTES as u64 <= LISTED_OBJECTS_MAX;
+        let objects = if is_small { Some(remote.segment_objects().await?) } else { None };
+        let stored: BTreeSet<SegmentId> = match &objects {
+            Some(objects) => objects.keys().copied().collect(),
+            None => remote.stored_segments().await?.into_iter().collect(),
+        };
         let permit = self.replica.services.manifests.acquire().await;
         // A quiet partition has no other occasion to miss its manifest.
         let (manifest, _) = self.read_claimed(leadership).await?;
-        let mut lacking = manifest.segments.iter().filter(|segment| !stored.contains(&segment.id));
+        let is_complete = |segment: &RemoteSegment| match &objects {
+            Some(objects) => objects.get(&segment.id).is_some_and(|found| found.are_complete(segment)),
+            None => stored.contains(&segment.id),
+        };
+        let mut lacking = manifest.segments.iter().filter(|segment| !is_complete(segment));
         let missing = lacking.next().map(|first| TieringError::SegmentsMissing {
             count: 1 + lacking.count(),
             first: remote.segment_folder(first.id),

@@ -53,9 +53,11 @@ impl ReplicaTask {
         wait.is_waived =
             self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
         let is_empty = self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored();
+        let own_end = self.log_end().offset;
         let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
         match filled {
+            Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
             Ok(()) => {}
             // Waiting would not help, and a leader never replaces such a manifest.
             Err(error) if !is_empty && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) => {
@@ -70,6 +72,22 @@ impl ReplicaTask {
             Err(error) => return Err(error),
         }
         self.on_disk(move |partition| partition.finish_restoring(epoch)).await
+    }
+
+    /// Older disks and a copy that has won look the same. Leaving the records out would lose them in the first case.
+    async fn warn_of_foreign_token(&self, first_offset: Offset) {
+        let Ok(remote) = self.replica.remote() else { return };
+        if let Ok(Ok(Some(TieringError::ForeignToken(_)))) =
+            timeout(RESTORING_PAUSE_MAX, remote.store.check_token()).await
+        {
+            tracing::warn!(
+                topic_partition = %self.partition.topic_partition(),
+                first_offset = first_offset.0,
+                last_offset = self.log_end().offset.0 - 1,
+                "continued after remote records although the token of the bucket is unknown; if a copy of this cluster \
+                 has written that, these records are the copy's"
+            );
+        }
     }
 
     fn asks_bucket(&self, is_empty: bool) -> bool {
@@ -200,7 +218,7 @@ impl ReplicaTask {
         Ok(())
     }
 
-    async fn download(
+    pub(super) async fn download(
         &self,
         segment: &RemoteSegment,
         chunk: &ChunkEntry,

@@ -1,7 +1,7 @@
 //! Uploads the objects of one segment, and reads the tail of a quiet partition.
 
 use bytes::Bytes;
-use dohle_log::{ChunkContent, ReadError, SegmentPart};
+use dohle_log::{ChunkContent, PartitionLog, ReadError, SegmentPart};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::RandomnessExt;
 use futures_util::future::try_join;
@@ -17,7 +17,7 @@ use crate::status::RemoteCount;
 use crate::tails::{TAIL_BYTES_MAX, Tail};
 
 /// A reader downloads a whole chunk before it gets its first record, and stores charge for each request.
-const CHUNK_BYTES: usize = 4 << 20;
+pub(super) const CHUNK_BYTES: usize = 4 << 20;
 /// So many chunks of one segment are under way at a time.
 const CHUNKS_IN_FLIGHT: usize = 8;
 
@@ -55,10 +55,15 @@ impl ReplicaTask {
     }
 
     /// Syncs records before their upload. A sole replica then has all remote records after a power cut, and need not
-    /// ask the bucket.
+    /// ask the bucket unless it notices that it has lost some.
     async fn sync(&self) -> Result<(), TieringError> {
         let flushed = self.on_disk(|partition| Ok(partition.flush_log())).await?;
-        flushed.map_err(|error| TieringError::Local(error.to_string()))
+        flushed.map_err(|error| TieringError::Local(error.to_string()))?;
+        let note = |log: &mut PartitionLog| {
+            log.note_synced_segments();
+            Ok(())
+        };
+        self.on_disk(move |partition| partition.change_log(note)).await
     }
 
     async fn read_chunk(&self, part: &SegmentPart, offset: Offset) -> Result<ReadChunk, TieringError> {
