@@ -250,7 +250,9 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
     let mut all: Vec<(String, String, Message)> = Vec::new();
     for line in lines {
         let (log, kind, name) = (&line[0], &line[1], &line[2]);
-        if all.last().is_none_or(|(_, _, message)| &message.name != name) {
+        // One of our own lines may add a tagged field to a record of Kafka.
+        let position = all.iter().rposition(|(own_log, _, it)| own_log == log && &it.name == name).unwrap_or(all.len());
+        if position == all.len() {
             let flexible = if line[4] == "-" { Versions::NONE } else { Versions::parse(&format!("{}+", line[4])) };
             all.push((
                 log.clone(),
@@ -268,7 +270,7 @@ fn records(lines: &[Vec<String>], samples: &mut Samples) -> String {
             continue;
         }
         let (tag, tagged) = line[9].split_once('@').unwrap_or(("-", "-"));
-        let message = &mut all.last_mut().expect("pushed above").2;
+        let message = &mut all[position].2;
         insert(
             &mut message.fields,
             &line[5],

@@ -32,6 +32,8 @@ const HOUR_MS: u64 = 3_600_000;
 
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 const PROPERTIES_EXCLUDE: &str = "mirror.topic.properties.exclude";
+const USUAL_TOPIC_EXCEPTIONS: [&str; 3] = ["__.*", r"mm2-.*\.internal", r".*\.checkpoints\.internal"];
+const USUAL_GROUP_EXCEPTIONS: [&str; 2] = ["__.*", "console-consumer-.*"];
 /// Topics that describe their own cluster, although Metadata does not call them internal.
 const CLUSTER_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
 /// The beginnings of the topic settings that depend on the brokers and the bucket of a cluster.
@@ -139,9 +141,9 @@ impl MirrorConfig {
             cluster_acls_enable: rest.flag("mirror.cluster.acls.enable", false)?,
             quotas_enable: rest.flag("mirror.quotas.enable", true)?,
             topics_include: rest.patterns("topics.include", ".*")?,
-            topics_exclude: rest.patterns("topics.exclude", r"__.*,mm2-.*\.internal,.*\.checkpoints\.internal")?,
+            topics_exclude: rest.patterns("topics.exclude", &USUAL_TOPIC_EXCEPTIONS.join(","))?,
             groups_include: rest.patterns("groups.include", ".*")?,
-            groups_exclude: rest.patterns("groups.exclude", "__.*,console-consumer-.*")?,
+            groups_exclude: rest.patterns("groups.exclude", &USUAL_GROUP_EXCEPTIONS.join(","))?,
             topic_properties_exclude: rest.patterns(PROPERTIES_EXCLUDE, "")?,
             // This refuses unknown names, of which one may be the reason why the servers are missing.
             security: MirrorSecurity::parse(&rest.0)?,
@@ -168,6 +170,16 @@ impl MirrorConfig {
     #[must_use]
     pub fn includes_group(&self, id: &str) -> bool {
         self.groups_include.matches(id) && !self.groups_exclude.matches(id)
+    }
+
+    /// The patterns of `topics.exclude` that match none of the names, apart from those of its default.
+    pub fn unmatched_topic_exceptions<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<&str> {
+        self.topics_exclude.unmatched(names).into_iter().filter(|it| !USUAL_TOPIC_EXCEPTIONS.contains(it)).collect()
+    }
+
+    /// The same for `groups.exclude`.
+    pub fn unmatched_group_exceptions<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Vec<&str> {
+        self.groups_exclude.unmatched(ids).into_iter().filter(|it| !USUAL_GROUP_EXCEPTIONS.contains(it)).collect()
     }
 
     /// Whether a setting of topics is meant to follow the source. It may still be unknown here.

@@ -378,7 +378,7 @@ impl Controller {
     ) -> AlterClientQuotasResponse {
         let context = context(&self.settings, &self.config, &self.decided, &self.voters);
         let decision = quota_changes::alter_quotas(&context, request, requester);
-        self.adopt(decision)
+        self.adopt(mirrors::release_copies(context.image, decision))
     }
 
     /// Handles CreateDelegationToken, versions 1 to 3.
@@ -564,7 +564,7 @@ impl Controller {
     /// Like [`Self::adopt`], for a decision that may change this node's configuration. Later
     /// decisions use the new values.
     fn adopt_settings<R>(&mut self, decision: Decision<R>) -> R {
-        let response = self.adopt(decision);
+        let response = self.adopt(mirrors::release_copies(self.decided.image(), decision));
         self.follow_dynamic_settings();
         response
     }

@@ -69,6 +69,7 @@ pub(crate) fn delete_topics(
     let deleted = || responses.iter().filter(|topic| topic.error_code == ErrorCode::None.code());
     records.extend(tiering::deletion_records(context.image, deleted().map(|topic| TopicId(topic.topic_id)), now_ms));
     for topic in deleted() {
+        records.extend(crate::mirrors::deletion_record(context.image, TopicId(topic.topic_id)));
         tracing::info!(topic = topic.name, topic_id = %topic.topic_id, "deleting a topic");
     }
     Decision { records, response: DeleteTopicsResponse { responses, throttle_time_ms: quota.throttle_time_ms() } }

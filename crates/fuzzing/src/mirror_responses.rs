@@ -29,7 +29,7 @@ pub fn run(data: &[u8]) {
 }
 
 fn accept(records: &[u8], mut end: i64) {
-    let (size_bytes, obstacle) = inspect_batches(records, Offset(end), LeaderEpoch(BASE_EPOCH));
+    let (size_bytes, obstacle) = inspect_batches(records, Offset(end), Offset(i64::MAX), LeaderEpoch(BASE_EPOCH));
     let (mut accepted, rest) = records.split_at(size_bytes);
     // Later batches may be left to the next fetch, but the first one is taken or has an obstacle.
     let is_incomplete = matches!(BatchHeader::decode_complete(rest), Ok(None));

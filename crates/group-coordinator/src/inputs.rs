@@ -25,6 +25,7 @@ use crate::cluster_view::{MetadataChange, TopicFilter};
 use crate::consumer::heartbeat::{Heartbeat, HeartbeatReply};
 use crate::error::GroupError;
 use crate::offsets::commit::{Commit, CommitResult};
+use crate::offsets::copies::CopiedCommit;
 use crate::offsets::fetch::Fetch;
 use crate::rebalances::RebalanceHistory;
 use crate::share::manager::ShareRequest;
@@ -54,7 +55,7 @@ pub(crate) enum GroupRequest {
     Streams(StreamsRequest),
     Commit(Commit, Responder<CommitResult>),
     /// Commits offsets from the source of a mirror, if the filter has their topics. Each group gets a code.
-    CopyOffsets(Vec<Commit>, TopicFilter, Responder<Vec<ErrorCode>>),
+    CopyOffsets(Vec<CopiedCommit>, TopicFilter, Responder<Vec<ErrorCode>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
     /// The cluster has these further truncations.

@@ -1,13 +1,23 @@
-//! The batches with which a leader ends the transactions and producers of a cluster that it no longer hears from.
+//! The batches with which a leader ends the transactions and producers of a cluster that it no longer hears from, and
+//! passes over offsets that it cannot copy.
+
+use std::io;
 
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::BatchHeader;
+use dohle_protocol::record_filter::without_records;
 use dohle_protocol::transactions::{TransactionMarker, encode_producer_reset};
 
 use crate::following::FollowError;
+use crate::log_reader::LogReader;
 use crate::partition_log::PartitionLog;
-use crate::producer_state::ProducerStates;
+use crate::producer_recovery;
+use crate::producer_state::{ProducerEntry, ProducerStates};
+
+/// The offsets of one batch without records. Two of them fit into a segment.
+const PLACEHOLDER_OFFSETS: i64 = 1 << 30;
+const PLACEHOLDERS_MAX: i64 = 1024;
 
 /// The batches that abort all open transactions.
 fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
@@ -29,11 +39,70 @@ fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     bytes
 }
 
+impl LogReader {
+    /// The start of the oldest transaction that is open at a local offset. Blocks.
+    ///
+    /// # Errors
+    /// The disk's error.
+    pub fn open_transaction_at(&self, offset: Offset) -> io::Result<Option<Offset>> {
+        let segments = self.segments.load_full();
+        let count = segments.partition_point(|segment| segment.base_offset() <= offset).max(1);
+        Ok(producer_recovery::at(&segments[..count], offset)?.first_open_transaction())
+    }
+}
+
 impl PartitionLog {
     /// Whether it knows a producer whose last record lies before `offset`. A reset from there on forgets all of these.
     #[must_use]
     pub fn knows_producer_before(&self, offset: Offset) -> bool {
         self.producers.entries().any(|(_, producer)| producer.last().is_some_and(|batch| batch.last_offset < offset))
+    }
+
+    /// Whether it knows any producer.
+    #[must_use]
+    pub fn knows_producers(&self) -> bool {
+        self.producers.entries().len() > 0
+    }
+
+    /// Forgets the producers whose last record lies before `offset`, if a reset would also hit later producers. Returns
+    /// whether it has. It has not if one of them has an open transaction, which only a reset ends.
+    pub fn forget_producers_before(&mut self, offset: Offset) -> bool {
+        let is_earlier = |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset < offset);
+        let is_later = |it: &ProducerEntry| it.last().is_some_and(|batch| batch.last_offset >= offset);
+        let has_open_copy = self.producers.first_open_transaction().is_some_and(|start| start < offset);
+        if has_open_copy || !self.producers.entries().any(|(_, producer)| is_later(producer)) {
+            return false;
+        }
+        let earlier: Vec<_> = self.producers.entries().filter(|(_, it)| is_earlier(it)).map(|(id, _)| id).collect();
+        earlier.into_iter().for_each(|id| self.producers.set(id, None));
+        self.count_producers();
+        true
+    }
+
+    /// Returns batches without records that take up the offsets from the end of the log to `end`, so that no reader or
+    /// follower meets a gap. With `aborts`, the first ones abort the open transactions, whose markers may have had
+    /// these offsets. `None` if there are too few offsets for that, or too many for a few batches.
+    #[must_use]
+    pub fn placeholders(&self, end: Offset, epoch: LeaderEpoch, aborts: bool, now_ms: i64) -> Option<Bytes> {
+        let markers = if aborts { abort_markers(&self.producers, now_ms) } else { Vec::new() };
+        let mut bytes = placed(&markers, self.reader.log_end_offset(), epoch);
+        let first = self.reader.log_end_offset().0 + i64::try_from(markers.len()).ok()?;
+        if !(0..=PLACEHOLDER_OFFSETS * PLACEHOLDERS_MAX).contains(&(end.0 - first)) {
+            return None;
+        }
+        let template = BatchHeader::decode(&encode_producer_reset(now_ms)).expect("built by this broker");
+        for base_offset in (first..end.0).step_by(PLACEHOLDER_OFFSETS as usize) {
+            let last_offset_delta = i32::try_from((end.0 - base_offset).min(PLACEHOLDER_OFFSETS) - 1).ok()?;
+            let header = BatchHeader {
+                base_offset,
+                last_offset_delta,
+                partition_leader_epoch: epoch.0,
+                attributes: 0,
+                ..template
+            };
+            bytes.extend(without_records(&header));
+        }
+        Some(bytes.into())
     }
 
     /// Aborts the open transactions, because the rest of their records and their markers are lost.

@@ -22,6 +22,9 @@ pub const EPOCH_DISTANCE: i32 = 100_000;
 /// since then may read records again.
 const TRUNCATIONS_MAX: usize = 8;
 
+/// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps keys that it does not know.
+const MOVED_PREFIX: &str = "moved ";
+
 /// A mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorImage {
@@ -112,6 +115,12 @@ impl MirrorTopic {
         })
     }
 
+    /// Whether it has kept `retention.ms` and `retention.bytes` at a reversal, whatever its mirror copies.
+    #[must_use]
+    pub fn keeps_setting(&self, name: &str) -> bool {
+        self.is_reversed && self.has_own_retention && ["retention.ms", "retention.bytes"].contains(&name)
+    }
+
     /// Whether only the log start offsets of the source delete its records.
     #[must_use]
     pub fn follows_log_start(&self) -> bool {
@@ -136,10 +145,12 @@ impl MirrorFailure {
     /// The entry that creates or replaces it. One with the cause 0 removes it.
     #[must_use]
     pub fn to_entry(&self, topic: TopicId, index: PartitionIndex) -> FailureEntry {
+        let (cause, is_damaged) = self.cause.to_stored();
         FailureEntry {
             topic_id: topic.0,
             partition_index: index.0,
-            cause: self.cause.code(),
+            cause,
+            is_damaged,
             recovery_offset: self.recovery_offset.0,
             recovery_epoch: self.recovery_epoch.map_or(-1, |epoch| epoch.0),
             message: self.message.clone(),
@@ -222,6 +233,18 @@ impl Mirrors {
         self.copies.get(name).is_some_and(|keys| keys.contains(key))
     }
 
+    /// The names of the topics that were stopped, and then deleted here. They belong to this cluster.
+    pub fn moved_topics(&self, name: &str) -> impl Iterator<Item = &str> {
+        let keys = self.copies.get(name).into_iter().flat_map(|keys| keys.range(MOVED_PREFIX.to_owned()..));
+        keys.map_while(|key| key.strip_prefix(MOVED_PREFIX))
+    }
+
+    /// Whether [`Self::moved_topics`] has a name.
+    #[must_use]
+    pub fn has_moved(&self, name: &str, topic: &str) -> bool {
+        self.has_copied(name, &format!("{MOVED_PREFIX}{topic}"))
+    }
+
     /// The topics that an operator has made read-only.
     pub fn read_only_topics(&self) -> impl Iterator<Item = TopicId> {
         self.read_only.iter().copied()
@@ -281,7 +304,7 @@ impl Mirrors {
             return Some(());
         }
         let failure = MirrorFailure {
-            cause: MirrorFailureCause::from_code(entry.cause)?,
+            cause: MirrorFailureCause::from_stored(entry.cause, entry.is_damaged)?,
             recovery_offset: Offset(entry.recovery_offset),
             recovery_epoch: (entry.recovery_epoch >= 0).then_some(LeaderEpoch(entry.recovery_epoch)),
             message: entry.message.clone(),
@@ -309,6 +332,16 @@ impl Mirrors {
         for (index, _) in self.clone().last_failures(id) {
             self.failures.remove_mut(&(id, index));
         }
+    }
+}
+
+/// The record that adds a name to [`Mirrors::moved_topics`], or removes it.
+#[must_use]
+pub fn moved_record(mirror: &str, topic: &str, has_moved: bool) -> MirrorRecord {
+    let key = format!("{MOVED_PREFIX}{topic}");
+    MirrorRecord {
+        copies: vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed: !has_moved }],
+        ..Default::default()
     }
 }
 

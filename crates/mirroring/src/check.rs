@@ -3,6 +3,7 @@
 //! An error is a reason not to create the mirror. A step that cannot be completed says so, and never passes in silence.
 
 mod formats;
+mod leftovers;
 mod logins;
 mod report;
 mod reversal;
@@ -34,6 +35,9 @@ use crate::source::{SourceCluster, SourceOptions, SourceSecurity};
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// The version of Fetch in Kafka 2.3.
 const FETCH_VERSION_MIN: i16 = 11;
+/// Some products that speak Kafka's protocol lack these. A mirror would not notice that its source has lost records,
+/// or that it compacts them.
+const REQUIRED_APIS: [ApiKey; 2] = [ApiKey::OffsetForLeaderEpoch, ApiKey::DescribeConfigs];
 /// The number of topics or groups in one request.
 const NAMES_PER_REQUEST: usize = 500;
 /// The number of brokers that one step asks at a time.
@@ -125,11 +129,13 @@ impl Check {
         }
         let named = contact.metadata.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic)));
         let topics: Selection<'_> = named.filter(|(name, _)| source.config().includes_topic(name)).collect();
+        leftovers::check_topics(self, &contact.metadata, &topics);
         let (compared, _, group_count, ..) = tokio::join!(
             biased;
             report.step(Error, "compare the two clusters", self.compare(&contact.metadata, &topics)),
             report.step(Error, "check the rights on topics", rights::check_topics(source, &topics, report)),
             report.step(Error, "check the groups", rights::check_groups(source, report)),
+            report.step(Warning, "look for groups that stay behind", leftovers::check_groups(source, &topics, report)),
             report.step(Warning, "check delete.retention.ms", settings::check_topics(source, &topics, report)),
             report.step(Warning, "check the brokers' settings", settings::check_broker(self, &contact)),
             report.step(Warning, "look for old message formats", formats::check(source, &topics, report)),
@@ -152,7 +158,11 @@ impl Check {
     async fn contact(&self) -> Result<Contact, StepError> {
         let connection = self.source.connection(None).await?;
         if connection.version_of::<FetchRequest>()? < FETCH_VERSION_MIN {
-            return Err("it is older than Kafka 2.3".into());
+            return Err(format!("it is older than Kafka 2.3, or lacks version {FETCH_VERSION_MIN} of Fetch").into());
+        }
+        let offers = |key: &&ApiKey| connection.versions().api_keys.iter().any(|api| api.api_key == key.code());
+        if let Some(key) = REQUIRED_APIS.iter().find(|key| !offers(key)) {
+            return Err(format!("it lacks the API {key:?}, so only a tool such as MirrorMaker 2 can copy it").into());
         }
         let metadata = self.source.metadata(None).await?;
         if metadata.cluster_id.as_ref() == Some(&self.here.cluster_id) {
@@ -191,6 +201,8 @@ impl Check {
                 }
             }
         }
+        reversal::describe_partitions(source, topics, &mut reversible).await?;
+        reversal::compare_retention(self, &mut reversible).await?;
         let reversed = reversible.iter().map(|topic| topic.name.clone()).collect();
         let preview = preview_metadata(source, target(), &others, reversed).await?;
         let is_new = !self.is_reversal && here.image.mirrors().get(name).is_none();

@@ -1,9 +1,10 @@
 //! The coordinator of a mirror. Its activities run side by side, so that none waits for what only another one needs.
 
+mod changes;
 pub(crate) mod cut_over;
 mod deletions;
 mod ends;
-mod groups;
+pub(crate) mod groups;
 mod obstacles;
 mod offsets;
 mod progress;
@@ -26,6 +27,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use self::changes::SourceChanges;
 use self::ends::{EndKind, SourceEnds};
 use self::groups::{GroupReader, KnownGroups, SourceGroups};
 use self::offsets::CommitHistory;
@@ -47,6 +49,7 @@ pub(crate) struct Coordinator {
     /// The high watermarks that were read last, by any activity.
     newest_ends: ArcSwapOption<SourceEnds>,
     known_groups: Arc<Mutex<KnownGroups>>,
+    changes: Arc<Mutex<SourceChanges>>,
     /// Locked during a commit of offsets.
     history: Arc<tokio::sync::Mutex<CommitHistory>>,
     /// Locked while the metadata is copied.
@@ -57,10 +60,10 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     /// It knows the groups of its `predecessor` on this broker, so that it notices their deletion.
     pub(crate) fn new(local: Arc<LocalMirror>, source: Arc<SourceCluster>, predecessor: Option<&Self>) -> Arc<Self> {
-        let (known_groups, history) =
-            predecessor.map(|it| (Arc::clone(&it.known_groups), Arc::clone(&it.history))).unwrap_or_default();
+        let inherit = |it: &Self| (Arc::clone(&it.known_groups), Arc::clone(&it.changes), Arc::clone(&it.history));
+        let (known_groups, changes, history) = predecessor.map(inherit).unwrap_or_default();
         let (newest_ends, metadata_round, new_partitions) = Default::default();
-        Arc::new(Self { local, source, newest_ends, known_groups, history, metadata_round, new_partitions })
+        Arc::new(Self { local, source, newest_ends, known_groups, changes, history, metadata_round, new_partitions })
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -120,7 +123,9 @@ impl Coordinator {
 
     async fn read_groups(&self, is_for_cut_over: bool) -> Result<SourceGroups, SourceError> {
         let (reader, known) = (GroupReader { source: &self.source, is_for_cut_over }, self.known_groups.lock().clone());
-        let read = Box::pin(reader.read(known)).await.inspect_err(|error| self.note_source_problem(Some(error)))?;
+        let (ends, read_at_ms) = (self.newest_ends.load_full(), self.local.broker.environment.clock.now_ms());
+        let mut read = Box::pin(reader.read(known)).await.inspect_err(|error| self.note_source_problem(Some(error)))?;
+        self.changes.lock().note(&mut read, ends.as_deref(), read_at_ms);
         if read.gaps.is_empty() {
             *self.known_groups.lock() = read.groups.iter().map(|(id, it)| (id.clone(), it.is_share_group)).collect();
         }

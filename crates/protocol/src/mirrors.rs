@@ -4,6 +4,23 @@ use std::collections::BTreeMap;
 
 use dohle_model::{Offset, PartitionIndex, TopicId};
 
+use crate::ErrorCode;
+
+/// The reason in SyncMirror for a group that keeps offsets which it has committed here, beyond those of the source.
+pub const AHEAD_OF_SOURCE: ErrorCode = ErrorCode::OffsetOutOfRange;
+/// Stands for an offset in CheckMirror that the source has not told.
+pub const UNKNOWN_OFFSET: i64 = -2;
+
+/// Whether a topic has the name of one from which Kafka Streams deletes records as soon as it has processed them.
+#[must_use]
+pub fn is_repartition_topic(name: &str) -> bool {
+    let is_of_foreign_key_join = || {
+        let name = name.to_ascii_lowercase();
+        name.contains("-subscription-registration-") || name.contains("-subscription-response-")
+    };
+    name.ends_with("-repartition") || (name.ends_with("-topic") && is_of_foreign_key_join())
+}
+
 /// A mirror has removed the last records of a partition, and other records may get their offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncation {
@@ -121,7 +138,7 @@ codes! {
     MirrorFailureCause {
         /// The source has lost records that the mirror has. A recovery truncates to the recovery offset.
         Diverged = 1, "diverged";
-        /// The source has deleted records before they were copied. A recovery restarts at the recovery offset.
+        /// The source has deleted records before they were copied. A recovery continues at the recovery offset.
         Overtaken = 2, "overtaken";
         /// The source may have removed tombstones or markers before they were copied. A recovery copies anew.
         Compacted = 3, "compacted";
@@ -131,6 +148,8 @@ codes! {
         Replaced = 5, "replaced";
         /// The source no longer has the topic. This cause is not stored, and ends if the topic returns.
         TopicDeleted = 6, "topic-deleted";
+        /// The next batch of the source is damaged. A recovery continues behind it.
+        Damaged = 7, "damaged";
     }
 }
 
@@ -141,6 +160,30 @@ impl MirrorFailureCause {
         !matches!(self, Self::Replaced | Self::TopicDeleted)
     }
 
+    /// Whether a recovery keeps all records, and passes over the offsets that cannot be copied. A gap in a compacted log
+    /// may have had tombstones, and a log without a retention of its own would soon follow the start of its source.
+    #[must_use]
+    pub fn keeps_records(self, has_own_retention: bool, is_compacted: bool) -> bool {
+        self == Self::Damaged || (self == Self::Overtaken && has_own_retention && !is_compacted)
+    }
+
+    /// The code and the field `IsDamaged` for the controller and its records. Release 0.2.0 stops at an unknown code,
+    /// and has the same remedy for old formats.
+    #[must_use]
+    pub fn to_stored(self) -> (i8, bool) {
+        if self == Self::Damaged { (Self::OldFormat.code(), true) } else { (self.code(), false) }
+    }
+
+    /// Reverses [`Self::to_stored`]. `None` for a code that is never stored.
+    #[must_use]
+    pub fn from_stored(code: i8, is_damaged: bool) -> Option<Self> {
+        match Self::from_code(code)? {
+            Self::OldFormat if is_damaged => Some(Self::Damaged),
+            Self::TopicDeleted | Self::Damaged => None,
+            cause => Some(cause),
+        }
+    }
+
     /// What an operator can do, in whole sentences.
     #[must_use]
     pub fn remedy(self) -> &'static str {
@@ -149,7 +192,10 @@ impl MirrorFailureCause {
                 "This may be the only copy of these records. Save them, and truncate with `dohle mirror recover`."
             }
             Self::Overtaken => {
-                "`dohle mirror recover` empties the partition, and continues at the start of the source."
+                "`dohle mirror recover` continues at the start of the source, and shows first what that removes."
+            }
+            Self::Damaged => {
+                "Repair the source, and run `dohle mirror resume`. Or see what `dohle mirror recover` would skip."
             }
             Self::Compacted => {
                 "`dohle mirror recover` copies the partition anew. If that fails, raise delete.retention.ms at the source."

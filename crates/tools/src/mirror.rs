@@ -5,6 +5,7 @@ mod description;
 mod json;
 mod options;
 mod recovery;
+mod reversal;
 mod settings;
 mod states;
 mod stopping;
@@ -66,7 +67,7 @@ async fn run(admin: &Admin, verb: &Verb) -> Ended {
         Verb::Resume(selection) => states::change(admin, selection, MirrorOperation::Resume, "Resumed").await,
         Verb::Recover(options) => recovery::recover(admin, options).await,
         Verb::Stop(options) => stopping::stop(admin, options).await,
-        Verb::Reverse(options) => recovery::reverse(admin, options).await,
+        Verb::Reverse(options) => reversal::reverse(admin, options).await,
         Verb::Delete { mirror } => states::delete(admin, mirror).await,
         Verb::ReadOnly(options) => states::make_read_only(admin, &options.topics).await,
         Verb::Writable(options) => states::make_writable(admin, &options.topics).await,

@@ -32,7 +32,7 @@ type Guide = (&'static str, Option<&'static str>);
 const QUICK_START: Guide = ("README.md", Some("Quick start"));
 
 /// Each test follows its guides one after the other in the same folder.
-const TESTS: [(&str, &[Guide]); 12] = [
+const TESTS: [(&str, &[Guide]); 13] = [
     ("quick_start", &[QUICK_START]),
     ("tests_of_the_readme", &[("README.md", Some("In your tests"))]),
     ("quick_start_of_the_manual", &[("docs/README.md", Some("Quick start"))]),
@@ -41,6 +41,7 @@ const TESTS: [(&str, &[Guide]); 12] = [
     ("tiered_storage", &[("docs/guides/tiered-storage.md", None)]),
     ("mirror_trial", &[("docs/guides/mirror-trial.md", None)]),
     ("mirror_cut_over", &[("docs/guides/mirror-cut-over.md", None)]),
+    ("mirror_teams", &[("docs/guides/mirror-teams.md", None)]),
     ("mirror_failover", &[("docs/guides/mirror-failover.md", None)]),
     ("queues", &[("docs/queues.md", None)]),
     ("secured_cluster", &[("docs/guides/secured-cluster.md", None)]),

@@ -43,7 +43,7 @@ fn start(broker: &Broker, line: &str) -> Result<Running> {
 }
 
 /// Runs a command that must end with this status and print these words. Returns all that it has printed.
-fn run(broker: &Broker, line: &str, status: i32, words: &str) -> Result<String> {
+pub(crate) fn run(broker: &Broker, line: &str, status: i32, words: &str) -> Result<String> {
     let finished = start(broker, line)?.finish(PATIENCE)?;
     let text = finished.text().split_whitespace().collect::<Vec<_>>().join(" ");
     ensure!(

@@ -5,6 +5,7 @@ mod evidence;
 mod load;
 mod many_partitions;
 mod moving;
+mod other_products;
 mod readers;
 mod secrets;
 mod source;
@@ -38,7 +39,14 @@ pub(crate) fn trials(suite: &Suite) -> Vec<Trial> {
     trials.extend(suite.families.iter().cloned().map(|family| {
         trial_with_brokers(format!("mirrors::readers::{}", family.name()), move || readers::run(&family))
     }));
-    trials.push(trial_with_brokers("mirrors::secrets", || secrets::run().map(|()| Completion::Completed)));
+    let trial = |name: &str, body: fn() -> Result<()>| {
+        trial_with_brokers(format!("mirrors::{name}"), move || body().map(|()| Completion::Completed))
+    };
+    trials.extend([
+        trial("secrets", secrets::run),
+        trial("settings_of_other_products_are_translated_or_named", other_products::settings_are_translated_or_named),
+        trial("apis_that_other_products_lack_are_named", other_products::missing_apis_are_named),
+    ]);
     let test = || many_partitions::run().map(|()| Completion::Completed);
     trials.push(trial_with_brokers("mirrors::many_partitions", test).with_ignored_flag(true));
     trials

@@ -45,6 +45,7 @@ fn restrict(response: &mut DescribeMirrorsResponse, access: &Access) {
     response.topics.retain(|topic| sees_topic(&topic.name));
     response.read_only_topics.retain(sees_topic);
     for mirror in &mut response.mirrors {
+        mirror.moved_topics.retain(sees_topic);
         mirror.findings.retain(|finding| finding.topic.iter().all(sees_topic) && finding.group.iter().all(sees_group));
         if !access.permits_on_cluster(Operation::DescribeConfigs) {
             mirror.configs.clear();

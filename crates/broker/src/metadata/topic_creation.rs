@@ -172,7 +172,8 @@ impl TopicCreation {
         let (image, mut configs) = (self.controller.image(), self.mirror_configs.lock());
         for mirror in image.mirrors().all().filter(|mirror| mirror.state.follows_source()) {
             let Some(config) = configs.get(&image, &mirror.name) else { continue };
-            for topic in names.extract_if(.., |name| !name.is_internal() && config.includes_topic(name)) {
+            let is_awaited = |name: &str| config.includes_topic(name) && !image.mirrors().has_moved(&mirror.name, name);
+            for topic in names.extract_if(.., |name| !name.is_internal() && is_awaited(name)) {
                 if self.failures.is_excess_due(Instant::now()) {
                     tracing::warn!(%topic, mirror = mirror.name, "a topic that a mirror includes is not created on first use");
                 }

@@ -46,7 +46,7 @@ fn alteration(operation: MirrorOperation) -> AlterMirrorRequest {
 }
 
 fn cut_over() -> CutOverMirrorRequest {
-    CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 10_000 }
+    CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, timeout_ms: 10_000, ..Default::default() }
 }
 
 /// Creates the mirror with the topic "orders", and returns the epoch of its coordinator.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::check_mirror_request::CheckedConfig;
-pub use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
+pub use dohle_protocol::messages::check_mirror_response::{ReversiblePartition, ReversibleTopic};
 use dohle_protocol::messages::{AlterMirrorRequest, CheckMirrorRequest, CutOverMirrorRequest, DescribeMirrorsRequest};
 pub use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorSeverity, MirrorState};
 
@@ -22,7 +22,7 @@ pub use self::verification::{
     Observation, ObservationKind, Verification, VerificationProgress, VerificationScope, VerificationStep,
 };
 use super::own_apis::time_in;
-use super::{Admin, Results};
+use super::{Admin, Offsets, Results};
 use crate::cluster::Route;
 use crate::errors::ClientError;
 
@@ -72,8 +72,34 @@ pub struct MirrorCheck {
 pub enum CutOver {
     /// Nothing has changed, for these reasons.
     Obstructed(Vec<String>),
-    /// These topics have begun to stop.
-    Stopping(Vec<String>),
+    /// Nothing has changed, and nothing will until the operator chooses for the groups that these reasons name.
+    Undecided(Vec<String>),
+    /// These topics have begun to stop, with these warnings.
+    Stopping(Vec<String>, Vec<String>),
+}
+
+/// What a reversal may remove.
+#[derive(Clone, Copy, Debug)]
+pub struct ReversalOptions {
+    /// Without this, partitions with later records that the other cluster lacks fail and keep them.
+    pub may_truncate: bool,
+    /// Whether the topics take the retention of the other cluster, and delete what that has deleted.
+    pub follows_retention: bool,
+}
+
+/// What a planned cut-over asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct CutOverOptions<'a> {
+    /// `None` for the whole mirror.
+    pub topics: Option<&'a [String]>,
+    /// For how long the source must take no records.
+    pub quiet: Duration,
+    /// The time of the attempt.
+    pub timeout: Duration,
+    /// Patterns for the groups that keep what they have committed here, beyond the offsets of the source.
+    pub kept_groups: &'a str,
+    /// Patterns for the groups that get the offsets of the source instead.
+    pub copied_groups: &'a str,
 }
 
 impl Admin {
@@ -158,19 +184,32 @@ impl Admin {
         self.alter_mirror(&AlterMirrorRequest { topics, ..request(name, operation) }).await
     }
 
+    /// Recovers failed partitions. The controller refuses a topic in which one would continue at another offset.
+    pub async fn recover_mirror(&self, name: &str, offsets: &Offsets) -> Result<Results<String, ()>, ClientError> {
+        let mut topics = BTreeMap::new();
+        for ((name, index), offset) in offsets {
+            let topic = topics.entry(name).or_insert_with(|| AlteredTopic { name: name.clone(), ..Default::default() });
+            topic.partitions.get_or_insert_default().push(*index);
+            topic.recovery_offsets.push(*offset);
+        }
+        let topics = Some(topics.into_values().collect());
+        self.alter_mirror(&AlterMirrorRequest { topics, ..request(name, MirrorOperation::Recover) }).await
+    }
+
     /// Makes topics of this cluster follow the one that has mirrored them, and creates the mirror if it is missing.
-    /// Without `may_truncate`, partitions with records that the other cluster lacks fail and keep them.
     pub async fn reverse_mirror(
         &self,
         name: &str,
         source_cluster_id: &str,
         settings: &MirrorSettings,
         topics: &[ReversibleTopic],
-        may_truncate: bool,
+        ReversalOptions { may_truncate, follows_retention }: ReversalOptions,
     ) -> Result<Results<String, ()>, ClientError> {
         let topics = topics.iter().map(|topic| AlteredTopic {
             name: topic.name.clone(),
             partitions: None,
+            recovery_offsets: Vec::new(),
+            follows_retention,
             topic_id: topic.topic_id,
             source_topic_id: topic.source_topic_id,
             source_leader_epoch: topic.source_leader_epoch,
@@ -181,16 +220,14 @@ impl Admin {
         self.alter_mirror(&AlterMirrorRequest { topics: Some(topics.collect()), may_truncate, ..creation }).await
     }
 
-    /// Asks the coordinator of a mirror for one attempt to stop some topics, or the whole mirror, without loss. The
-    /// source must take no records for the time `quiet`, and the attempt ends within `timeout`. After a
+    /// Asks the coordinator of a mirror for one attempt to stop some topics, or the whole mirror, without loss. After a
     /// [temporary](ClientError::is_temporary) error, the topics may be stopping, and the coordinator may be another.
     pub async fn cut_over_mirror(
         &self,
         mirror: &MirrorDescription,
-        topics: Option<&[String]>,
-        quiet: Duration,
-        timeout: Duration,
+        options: CutOverOptions<'_>,
     ) -> Result<CutOver, ClientError> {
+        let CutOverOptions { topics, quiet, timeout, kept_groups, copied_groups } = options;
         let cluster = self.cluster.without_retries().operation("cutOverMirror");
         let missing = || ClientError::refused(ErrorCode::CoordinatorNotAvailable.code(), None);
         let request = CutOverMirrorRequest {
@@ -198,14 +235,20 @@ impl Admin {
             topics: topics.map(<[String]>::to_vec),
             quiet_ms: i32::try_from(quiet.as_millis()).unwrap_or(i32::MAX),
             timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+            kept_groups: kept_groups.to_owned(),
+            copied_groups: copied_groups.to_owned(),
         };
         let mut connection = cluster.open(Route::Node(mirror.coordinator.ok_or_else(missing)?)).await?;
         let response = connection.call_within(timeout + RESPONSE_TIME, &request).await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         if response.obstacles.is_empty() {
-            return Ok(CutOver::Stopping(response.stopping_topics));
+            return Ok(CutOver::Stopping(response.stopping_topics, response.warnings));
         }
-        Ok(CutOver::Obstructed(response.obstacles))
+        Ok(if response.needs_choice {
+            CutOver::Undecided(response.obstacles)
+        } else {
+            CutOver::Obstructed(response.obstacles)
+        })
     }
 
     async fn alter_mirror(&self, request: &AlterMirrorRequest) -> Result<Results<String, ()>, ClientError> {

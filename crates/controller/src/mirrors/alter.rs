@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dohle_metadata::mirrors::{MirrorImage, MirrorTopic};
+use dohle_metadata::mirrors::{MirrorImage, MirrorTopic, moved_record};
 use dohle_metadata::{Image, TopicImage, features};
 use dohle_model::TopicName;
 use dohle_protocol::ErrorCode;
@@ -176,7 +176,7 @@ impl Alteration<'_> {
         let selected = self.selected(mirror, |topic| failures::failed(image, topic.id).next().is_some());
         self.for_each(&selected, |topic, asked| {
             entry_of(image, mirror, topic)?;
-            failures::recover(image, topic, asked.partitions.as_deref(), now_ms)
+            failures::recover(image, topic, asked, now_ms)
         });
     }
 }
@@ -192,11 +192,15 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
         return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
     }
     let (named, mut seen) = (request.topics.as_deref().unwrap_or_default(), BTreeSet::new());
+    let lacks_offsets = |topic: &AlteredTopic| {
+        ![0, topic.partitions.as_ref().map_or(0, Vec::len)].contains(&topic.recovery_offsets.len())
+    };
     let fault = match operation {
         Create | Alter | Delete if request.topics.is_some() => "takes no list of topics",
         Reverse | MakeReadOnly | MakeWritable if named.is_empty() => "needs topics",
         _ if !request.configs.is_empty() && !matches!(operation, Create | Alter | Reverse) => "takes no settings",
         _ if operation != Recover && named.iter().any(|topic| topic.partitions.is_some()) => "takes no partitions",
+        _ if named.iter().any(lacks_offsets) => "takes a recovery offset for each partition, or none",
         _ if !named.iter().all(|topic| seen.insert(&topic.name)) => "takes each topic only once",
         _ => return Ok(operation),
     };
@@ -227,7 +231,10 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
     if image.mirrors().get(&stored.name) == Some(stored) {
         return Ok(Vec::new());
     }
-    let (mut records, has_own_retention) = (vec![mirror_record(stored)], config.has_own_retention());
+    let mut records = vec![mirror_record(stored)];
+    // Including such a name again is the way to copy its topic anew.
+    let left_out = image.mirrors().moved_topics(&stored.name).filter(|topic| !config.includes_topic(topic));
+    records.extend(left_out.map(|topic| moved_record(&stored.name, topic, false).into()));
     for (topic, entry) in following(image, stored) {
         // Leaving the mirror cannot be undone, so a slip in a pattern must not cause it.
         if !config.includes_topic(&topic.name) {
@@ -238,6 +245,7 @@ fn replace(image: &Image, Mirror { stored, config }: &Mirror) -> Change {
             );
             return Err(ApiError::new(ErrorCode::InvalidConfig, message));
         }
+        let has_own_retention = config.has_own_retention() || (entry.is_reversed && entry.has_own_retention);
         if entry.has_own_retention != has_own_retention {
             records.push(topic_record(topic.id, &MirrorTopic { has_own_retention, ..entry.clone() }));
         }

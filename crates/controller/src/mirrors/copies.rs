@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
+use dohle_metadata::config_resource_type::GROUP;
 use dohle_metadata::{ConfigResource, Image, MirrorCopy};
 use dohle_model::Uuid;
 use dohle_protocol::messages::CreateAclsRequest;
@@ -85,6 +86,30 @@ pub(super) fn copy_record(image: &Image, mirror: &str, key: &str, is_removed: bo
     let former = image.mirrors().all().filter(|it| it.name != mirror && image.mirrors().has_copied(&it.name, key));
     let copies = former.map(|it| entry(&it.name, true)).chain([entry(mirror, is_removed)]).collect();
     MirrorRecord { copies, ..Default::default() }.into()
+}
+
+/// Adds to the decision for a client that the quotas and the settings of groups which it changes are no longer copies.
+/// One that it removes stays noted, so that the mirror does not add it again.
+pub(crate) fn release_copies<R>(image: &Image, mut decision: Decision<R>) -> Decision<R> {
+    let changed = decision.records.iter().filter_map(|record| match record {
+        MetadataRecord::Config(it) if it.resource_type == GROUP && it.value.is_some() => {
+            Some(MirrorCopy::GroupConfig(it.resource_name.clone(), it.name.clone()))
+        }
+        MetadataRecord::ClientQuota(it) if !it.remove => {
+            let entity = it.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
+            Some(MirrorCopy::Quota(entity.collect(), it.key.clone()))
+        }
+        _ => None,
+    });
+    let releases: Vec<_> = changed
+        .filter_map(|copy| {
+            let key = copy.key();
+            let mirror = image.mirrors().all().find(|mirror| image.mirrors().has_copied(&mirror.name, &key))?;
+            Some(copy_record(image, &mirror.name, &key, true))
+        })
+        .collect();
+    decision.records.extend(releases);
+    decision
 }
 
 pub(super) fn add_acl(context: &Context<'_>, acl: &Acl) -> Change {

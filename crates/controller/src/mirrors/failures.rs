@@ -6,6 +6,7 @@ use dohle_metadata::mirrors::{MirrorFailure, MirrorTopic, truncation_record};
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::alter_mirror_request::AlteredTopic;
 use dohle_protocol::messages::update_mirror_request::FailedPartition;
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorState, Truncation};
 use dohle_protocol::records::metadata::mirror_record::FailureEntry;
@@ -38,7 +39,7 @@ pub(super) fn store(image: &Image, mirror: &Mirror, sender: BrokerId, report: &F
     let (Some(mirrored), Some(topic)) = (mirrored, led) else {
         return Err(invalid(format!("Broker {sender} does not copy partition {index} in this leader epoch.")));
     };
-    let cause = MirrorFailureCause::from_code(report.cause).filter(|it| *it != MirrorFailureCause::TopicDeleted);
+    let cause = MirrorFailureCause::from_stored(report.cause, report.is_damaged);
     let cause = cause.ok_or_else(|| invalid(format!("The cause {} cannot be stored.", report.cause)))?;
     let failure = MirrorFailure {
         cause,
@@ -70,7 +71,17 @@ pub(super) fn retry(image: &Image, id: TopicId, is_meant: impl Fn(MirrorFailureC
 }
 
 /// Recovers the named partitions, or else all failed ones of the topic. It recovers none if one of them cannot.
-pub(super) fn recover(image: &Image, topic: &TopicImage, named: Option<&[i32]>, now_ms: i64) -> Change {
+pub(super) fn recover(image: &Image, topic: &TopicImage, asked: &AlteredTopic, now_ms: i64) -> Change {
+    let named = asked.partitions.as_deref();
+    for (index, planned) in named.unwrap_or_default().iter().zip(&asked.recovery_offsets) {
+        let failure = image.mirrors().failure(topic.id, PartitionIndex(*index));
+        if let Some(MirrorFailure { recovery_offset, .. }) = failure.filter(|it| it.recovery_offset.0 != *planned) {
+            let name = &topic.name;
+            return Err(invalid(format!(
+                "{name}-{index} would continue at {recovery_offset}, and the plan has {planned}."
+            )));
+        }
+    }
     let indexes: BTreeSet<PartitionIndex> = match named {
         Some(named) => named.iter().copied().map(PartitionIndex).collect(),
         None => image.mirrors().last_failures(topic.id).map(|(index, _)| index).collect(),

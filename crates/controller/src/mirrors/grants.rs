@@ -31,6 +31,7 @@ fn granted_topics<'a>(image: &'a Image, acl: &'a Acl) -> impl Iterator<Item = &'
 
 fn belongs_to(image: &Image, topic: &TopicImage, mirror: &str) -> bool {
     image.mirrors().topic(topic.id).is_some_and(|mirrored| mirrored.mirror_name == mirror)
+        || image.mirrors().has_moved(mirror, &topic.name)
 }
 
 /// A topic outside of a mirror on which an ACL grants something.
@@ -53,7 +54,8 @@ fn has_moved(image: &Image, mirror: &str, grant: &Acl) -> bool {
     let is_stopped = |topic: &TopicImage| {
         image.mirrors().topic(topic.id).is_some_and(|it| it.mirror_name == mirror && !it.state.follows_source())
     };
-    grant.pattern == PatternType::Prefixed && granted_topics(image, grant).any(is_stopped)
+    let has_deleted_topic = || image.mirrors().moved_topics(mirror).any(|name| name.starts_with(&grant.name));
+    grant.pattern == PatternType::Prefixed && (granted_topics(image, grant).any(is_stopped) || has_deleted_topic())
 }
 
 /// Replaces each copied grant that would cover a new topic by one for each topic of its mirror. `creator` is the mirror
@@ -72,7 +74,8 @@ pub(crate) fn narrow_grants(context: &Context<'_>, new_topics: &[&str], creator:
     if mirrors.peek().is_none() {
         return Ok(Vec::new());
     }
-    let ordinary = new_topics.iter().filter(|name| !TopicName::from(**name).is_internal());
+    let has_moved_here = |name: &str| image.mirrors().all().any(|it| image.mirrors().has_moved(&it.name, name));
+    let ordinary = new_topics.iter().filter(|name| !TopicName::from(**name).is_internal() && !has_moved_here(name));
     let covering = ordinary.flat_map(|name| image.acls().for_resource(ResourceType::Topic, name));
     let mut grants: BTreeSet<&Acl> = covering.filter(|acl| acl.permission == Permission::Allow).collect();
     let mut records = Vec::new();

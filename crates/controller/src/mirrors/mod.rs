@@ -17,10 +17,12 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::MetadataRecord;
 
 pub(crate) use self::alter::alter_mirror;
+pub(crate) use self::copies::release_copies;
 pub(crate) use self::grants::narrow_grants;
 pub use self::restrictions::MirrorConfigs;
 pub(crate) use self::restrictions::check_new_partitions;
 pub(crate) use self::states::pause_all;
+pub(crate) use self::topics::deletion_record;
 pub use self::topics::{RETENTION_SETTINGS, severity_of_uncopied};
 pub(crate) use self::update::update_mirror;
 use crate::decision::{ApiError, quoted_topic};

@@ -60,7 +60,8 @@ impl MirrorConfigs {
         let mirrored = image.topic(topic).and_then(|topic| image.mirrors().topic(topic.id));
         let Some(mirrored) = mirrored.filter(|it| it.state.follows_source()) else { return Ok(()) };
         let Some(config) = self.get(image, &mirrored.mirror_name) else { return Ok(()) };
-        let Some((name, _)) = changed.iter().find(|(name, _)| config.copies_topic_config(name)) else { return Ok(()) };
+        let is_copied = |name: &str| config.copies_topic_config(name) && !mirrored.keeps_setting(name);
+        let Some((name, _)) = changed.iter().find(|(name, _)| is_copied(name)) else { return Ok(()) };
         let message = format!(
             "The mirror {} copies {name} of the topic {topic}. Change it at the source, or add it to \
              mirror.topic.properties.exclude with `dohle mirror alter`.",

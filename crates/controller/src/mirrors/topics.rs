@@ -1,6 +1,6 @@
 //! Makes topics follow a source, and keeps their partitions, epochs and settings in step with it.
 
-use dohle_metadata::mirrors::{EPOCH_DISTANCE, MirrorTopic};
+use dohle_metadata::mirrors::{EPOCH_DISTANCE, MirrorTopic, moved_record};
 use dohle_metadata::{ConfigResource, Image, TopicImage};
 use dohle_model::{LeaderEpoch, TopicId, Uuid};
 use dohle_protocol::ErrorCode;
@@ -8,7 +8,7 @@ use dohle_protocol::messages::alter_mirror_request::AlteredTopic;
 use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::update_mirror_request::{CopiedConfig, CopiedTopic};
-use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use dohle_protocol::mirrors::{MirrorSeverity, MirrorState, is_repartition_topic};
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use super::states::{raising_record, set_read_only, topic_record};
@@ -108,6 +108,9 @@ fn create(
     if mirror.stored.state != MirrorState::Mirroring {
         return Err(invalid(format!("The mirror is {}.", mirror.stored.state.name())));
     }
+    if context.image.mirrors().has_moved(&mirror.stored.name, &copied.name) {
+        return Err(invalid("The topic was stopped, and has been deleted here."));
+    }
     if !usize::try_from(copied.partition_count).is_ok_and(|count| count <= RECORDS_MAX) {
         return Err(invalid(format!("A new topic can have up to {RECORDS_MAX} partitions.")));
     }
@@ -150,7 +153,10 @@ pub(super) fn configure(context: &Context<'_>, mirror: &Mirror, topic: &str, con
     if !configs.iter().all(|config| mirror.config.copies_topic_config(&config.name)) {
         return Err(invalid("The mirror excludes this setting."));
     }
-    let values = configs.iter().map(|config| (config.name.clone(), config.value.clone())).collect();
+    // A coordinator of release 0.2.0 would replace the retention of a reversed topic.
+    let entry = context.image.topic(topic).and_then(|topic| context.image.mirrors().topic(topic.id));
+    let configs = configs.iter().filter(|config| !entry.is_some_and(|entry| entry.keeps_setting(&config.name)));
+    let values = configs.map(|config| (config.name.clone(), config.value.clone())).collect();
     checked_records(context, &ConfigResource::Topic(topic.into()), values)
 }
 
@@ -187,6 +193,19 @@ pub(super) fn reverse(
     let source = (asked.source_topic_id, asked.source_leader_epoch.max(asked.source_base_epoch));
     let entry = new_entry(mirror, &topic.name, source, now_ms)?;
     let complete_at_ms = asked.stopped_at_ms.min(now_ms);
-    records.push(raising_record(topic.id, &MirrorTopic { complete_at_ms, may_truncate, is_reversed: true, ..entry }));
+    // This cluster may have a longer history than the other one.
+    let has_own_retention = entry.has_own_retention || !(asked.follows_retention || is_repartition_topic(&topic.name));
+    let entry = MirrorTopic { complete_at_ms, may_truncate, is_reversed: true, has_own_retention, ..entry };
+    records.push(raising_record(topic.id, &entry));
+    if image.mirrors().has_moved(&mirror.stored.name, &topic.name) {
+        records.push(moved_record(&mirror.stored.name, &topic.name, false).into());
+    }
     Ok(records)
+}
+
+/// Notes that a topic which is being deleted must not be copied anew, if it was stopped.
+pub(crate) fn deletion_record(image: &Image, id: TopicId) -> Option<MetadataRecord> {
+    let stopped = image.mirrors().topic(id).filter(|topic| !topic.state.follows_source())?;
+    let mirror = image.mirrors().get(&stopped.mirror_name)?;
+    Some(moved_record(&mirror.name, &image.topic_by_id(id)?.name, true).into())
 }

@@ -61,6 +61,17 @@ impl OffsetManager {
     /// # Errors
     /// If the caller may not commit for the group.
     pub(crate) fn commit(&self, groups: &mut Groups, context: &mut Context<'_>, commit: &Commit) -> CommitResult {
+        self.commit_as(groups, context, commit, false)
+    }
+
+    /// Like [`Self::commit`], for a client or for a mirror.
+    pub(super) fn commit_as(
+        &self,
+        groups: &mut Groups,
+        context: &mut Context<'_>,
+        commit: &Commit,
+        is_copied: bool,
+    ) -> CommitResult {
         let group_id = match groups.get_mut(&commit.group_id) {
             Some(group) => group.admit_commit(context, commit)?,
             // A consumer that assigns its own partitions, or an operator: this creates a simple group.
@@ -100,6 +111,7 @@ impl OffsetManager {
                         commit_timestamp_ms: now.wall_ms,
                         expire_timestamp_ms: commit.retention_ms.map(|retention| now.wall_ms.saturating_add(retention)),
                         topic_id: topic.topic_id,
+                        is_copied,
                         record_offset: -1,
                     }),
                 }));

@@ -1,12 +1,25 @@
 //! Stores the offsets that a mirror has read at its source.
+//!
+//! A client may have committed a later offset here: its group has moved first, or it is a trial reader with the id of
+//! a group in production. Only a later change at the source shows which, so that offset stays until then.
 
 use dohle_protocol::ErrorCode;
+use dohle_protocol::mirrors::AHEAD_OF_SOURCE;
 
 use crate::cluster_view::TopicFilter;
 use crate::context::Context;
 use crate::groups::Groups;
 use crate::offsets::commit::Commit;
+use crate::offsets::store::CommittedOffset;
 use crate::offsets::{OffsetManager, tombstone};
+
+/// The offsets that a group has at the source.
+#[derive(Clone, Debug)]
+pub(crate) struct CopiedCommit {
+    pub(crate) commit: Commit,
+    /// For each topic, the time after which its offsets have changed at the source, in milliseconds since 1970.
+    pub(crate) overrides_before_ms: Vec<i64>,
+}
 
 impl OffsetManager {
     /// Commits the offsets that differ, and renews those that are halfway to their expiry. A negative one is deleted.
@@ -14,7 +27,7 @@ impl OffsetManager {
         &self,
         groups: &mut Groups,
         context: &mut Context<'_>,
-        mut commit: Commit,
+        CopiedCommit { mut commit, overrides_before_ms }: CopiedCommit,
         mirrored: &TopicFilter,
     ) -> ErrorCode {
         if !commit.topics.iter().all(|topic| mirrored.includes(&topic.name)) {
@@ -24,9 +37,18 @@ impl OffsetManager {
             return ErrorCode::NonEmptyGroup;
         }
         let age_max_ms = i64::try_from(context.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);
-        for topic in &mut commit.topics {
+        let mut outcome = ErrorCode::None;
+        for (topic, before_ms) in commit.topics.iter_mut().zip(overrides_before_ms) {
             topic.partitions.retain(|copied| {
                 let stored = self.committed.get(&commit.group_id, &topic.name, copied.partition);
+                let is_own = |it: &&CommittedOffset| !it.is_copied && it.commit_timestamp_ms >= before_ms;
+                if stored
+                    .filter(is_own)
+                    .is_some_and(|own| own.is_of_topic(topic.topic_id) && own.offset > copied.offset)
+                {
+                    outcome = if copied.offset < 0 { outcome } else { AHEAD_OF_SOURCE };
+                    return false;
+                }
                 if copied.offset < 0 {
                     let deletion = |_| tombstone(&commit.group_id.as_str().into(), &topic.name, copied.partition);
                     context.effects.records.extend(stored.map(deletion));
@@ -35,14 +57,15 @@ impl OffsetManager {
                 !stored.is_some_and(|stored| {
                     (stored.topic_id, stored.offset, stored.leader_epoch, &stored.metadata)
                         == (topic.topic_id, copied.offset, copied.leader_epoch, &copied.metadata)
+                        && stored.is_copied
                         && stored.expire_timestamp_ms.is_none()
                         && context.now.wall_ms.saturating_sub(stored.commit_timestamp_ms) < age_max_ms
                 })
             });
         }
         context.effects.allow_split();
-        match self.commit(groups, context, &commit) {
-            Ok(refused) => refused.first().map_or(ErrorCode::None, |(_, _, code)| *code),
+        match self.commit_as(groups, context, &commit, true) {
+            Ok(refused) => refused.first().map_or(outcome, |(_, _, code)| *code),
             Err(code) => code,
         }
     }

@@ -4,7 +4,7 @@
 mod admission;
 pub(crate) mod backup;
 pub(crate) mod commit;
-mod copies;
+pub(crate) mod copies;
 mod deletion;
 pub(crate) mod expiry;
 pub(crate) mod fetch;

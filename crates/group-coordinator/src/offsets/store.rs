@@ -22,6 +22,8 @@ pub(crate) struct CommittedOffset {
     pub(crate) expire_timestamp_ms: Option<i64>,
     /// The topic's id; zero if unknown.
     pub(crate) topic_id: Uuid,
+    /// Whether a mirror has copied it, and no client has committed it here.
+    pub(crate) is_copied: bool,
     /// Offset of the record in `__consumer_offsets`; -1 until it is appended.
     pub(crate) record_offset: i64,
 }
@@ -41,6 +43,7 @@ impl CommittedOffset {
             commit_timestamp: self.commit_timestamp_ms,
             expire_timestamp: self.expire_timestamp_ms.unwrap_or(-1),
             topic_id: self.topic_id,
+            is_copied: self.is_copied,
         }
     }
 
@@ -52,6 +55,7 @@ impl CommittedOffset {
             commit_timestamp_ms: value.commit_timestamp,
             expire_timestamp_ms: (value.expire_timestamp >= 0).then_some(value.expire_timestamp),
             topic_id: value.topic_id,
+            is_copied: value.is_copied,
             record_offset: 0,
         }
     }

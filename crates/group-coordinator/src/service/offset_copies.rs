@@ -7,7 +7,7 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
-use dohle_protocol::mirrors::Truncations;
+use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, Truncations};
 use futures_util::future::{join, join_all};
 
 use super::GroupCoordinator;
@@ -15,6 +15,7 @@ use crate::cluster_view::TopicFilter;
 use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::offsets::commit::{Commit, CommitPartition, CommitTopic};
+use crate::offsets::copies::CopiedCommit;
 use crate::offsets::store::leader_epoch;
 use crate::share::initialization::StartOffset;
 use crate::share::manager::ShareRequest;
@@ -26,7 +27,7 @@ impl GroupCoordinator {
     ///
     /// Returns the groups that may lack some of their offsets. Besides the errors of a commit, the reasons are
     /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` for a group of another kind, and `OPERATION_NOT_ATTEMPTED` if `mirrored`
-    /// lacks one of the group's topics.
+    /// lacks one of the group's topics. With [`AHEAD_OF_SOURCE`], a group has kept some offsets and taken the others.
     pub async fn copy_offsets(
         &self,
         groups: Vec<CopiedGroup>,
@@ -65,8 +66,8 @@ impl GroupCoordinator {
     }
 
     /// `None` if a partition does not exist.
-    fn commit_of_copy(&self, group: &CopiedGroup) -> Option<Commit> {
-        let mut topics = Vec::new();
+    fn commit_of_copy(&self, group: &CopiedGroup) -> Option<CopiedCommit> {
+        let (mut topics, mut overrides_before_ms) = (Vec::new(), Vec::new());
         for offsets in group.offsets.chunk_by(|left, right| left.topic_id == right.topic_id) {
             let known = self.0.cluster.topic_by_id(TopicId(offsets.first()?.topic_id))?;
             let partitions = offsets.iter().enumerate().map(|(index, copied)| {
@@ -79,9 +80,10 @@ impl GroupCoordinator {
                 })
             });
             let partitions = partitions.collect::<Option<_>>()?;
+            overrides_before_ms.push(offsets[0].overrides_before_ms);
             topics.push(CommitTopic { index: topics.len(), name: known.name, topic_id: known.id.0, partitions });
         }
-        Some(Commit {
+        let commit = Commit {
             group_id: group.group_id.clone(),
             generation_id: -1,
             member_id: String::new(),
@@ -90,32 +92,35 @@ impl GroupCoordinator {
             topics,
             knows_member_epochs: true,
             transaction: None,
-        })
+        };
+        Some(CopiedCommit { commit, overrides_before_ms })
     }
 
     async fn copy_to_shard(
         &self,
         partition: i32,
-        commits: Vec<Commit>,
+        commits: Vec<CopiedCommit>,
         mirrored: &TopicFilter,
     ) -> Vec<(String, ErrorCode)> {
-        let ids: Vec<_> = commits.iter().map(|commit| commit.group_id.clone()).collect();
+        let ids: Vec<_> = commits.iter().map(|copied| copied.commit.group_id.clone()).collect();
         let request = |responder| GroupRequest::CopyOffsets(commits, mirrored.clone(), responder);
         let reply = self.0.runtime.request(partition, request).await;
         let codes = reply.unwrap_or_else(|error| vec![error.error_code(); ids.len()]);
         ids.into_iter().zip(codes).collect()
     }
 
+    /// Nothing tells when a start offset was stored, or by whom. So it goes back only if the copy overrides all times.
     async fn copy_start_offsets(
         &self,
-        commit: Commit,
+        CopiedCommit { commit, overrides_before_ms }: CopiedCommit,
         mirrored: &TopicFilter,
         persister: &impl SharePersister,
     ) -> Result<(), GroupError> {
         let group_id = Arc::<str>::from(commit.group_id);
         let initialized = self.initialized_share_partitions(&group_id).await?;
-        let mut starts = Vec::new();
-        for topic in commit.topics {
+        let (mut starts, mut overridden) = (Vec::new(), BTreeSet::new());
+        for (topic, before_ms) in commit.topics.into_iter().zip(overrides_before_ms) {
+            overridden.extend((before_ms == i64::MAX).then_some(TopicId(topic.topic_id)));
             starts.extend(topic.partitions.iter().map(|copied| StartOffset {
                 topic: topic.name.clone(),
                 partition: (TopicId(topic.topic_id), PartitionIndex(copied.partition)),
@@ -124,16 +129,20 @@ impl GroupCoordinator {
         }
         let reads: Vec<_> = starts.iter().map(|start| persister.start_offset(&group_id, start.partition)).collect();
         let (stored, mut changed) = (join_all(reads).await, Vec::new());
+        let mut outcome = Ok(());
         for (start, stored) in starts.into_iter().zip(stored) {
-            if stored? != start.offset || initialized.binary_search(&start.partition).is_err() {
+            let (stored, is_initialized) = (stored?, initialized.binary_search(&start.partition).is_ok());
+            if is_initialized && (0..stored).contains(&start.offset) && !overridden.contains(&start.partition.0) {
+                outcome = Err(AHEAD_OF_SOURCE.into());
+            } else if stored != start.offset || !is_initialized {
                 changed.push(start);
             }
         }
         if changed.is_empty() {
-            return Ok(());
+            return outcome;
         }
         let start = |reply| ShareRequest::AlterOffsets(group_id.to_string(), changed.clone(), mirrored.clone(), reply);
         let initialization = self.start_change(&group_id, start).await?;
-        self.set_start_offsets(initialization, persister).await?.into_values().collect()
+        self.set_start_offsets(initialization, persister).await?.into_values().chain([outcome]).collect()
     }
 }

@@ -11,7 +11,9 @@ use dohle_protocol::mirrors::Truncation;
 use super::machine::{Machine, TOPIC_ID, commit_of};
 use crate::inputs::GroupRequest;
 use crate::offsets::commit::Commit;
+use crate::offsets::copies::CopiedCommit;
 use crate::{ClusterView, Mirroring, TopicFilter};
+use dohle_protocol::mirrors::AHEAD_OF_SOURCE;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -26,8 +28,13 @@ fn at(offset: i64) -> Commit {
 }
 
 fn copy(machine: &mut Machine, commit: Commit) -> ErrorCode {
+    copy_changed_after(machine, commit, 0)
+}
+
+fn copy_changed_after(machine: &mut Machine, commit: Commit, time_ms: i64) -> ErrorCode {
     let mirrored = TopicFilter::new(|name| name == "topic");
-    machine.reply_now(|responder| GroupRequest::CopyOffsets(vec![commit], mirrored, responder))[0]
+    let copied = CopiedCommit { commit, overrides_before_ms: vec![time_ms] };
+    machine.reply_now(|responder| GroupRequest::CopyOffsets(vec![copied], mirrored, responder))[0]
 }
 
 fn expire(machine: &mut Machine) {
@@ -45,6 +52,19 @@ fn only_changes_are_written_and_rewinds_follow() {
         assert_eq!((copy(&mut machine, commit), machine.log.len()), (ErrorCode::None, records));
     }
     assert_eq!(machine.replayed().fetch("topic"), 3);
+}
+
+#[test]
+fn later_offset_of_a_client_stays_until_the_source_changes() {
+    let mut machine = mirror();
+    copy(&mut machine, at(3));
+    machine.commit(at(9)).unwrap();
+    let mut machine = machine.replayed();
+    assert_eq!((copy(&mut machine, at(3)), machine.fetch("topic")), (AHEAD_OF_SOURCE, 9));
+    assert_eq!((copy(&mut machine, at(-1)), machine.fetch("topic")), (ErrorCode::None, 9));
+    assert_eq!((copy_changed_after(&mut machine, at(4), i64::MAX), machine.fetch("topic")), (ErrorCode::None, 4));
+    let mut machine = machine.replayed();
+    assert_eq!((copy(&mut machine, at(2)), machine.fetch("topic")), (ErrorCode::None, 2));
 }
 
 #[test]

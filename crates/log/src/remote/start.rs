@@ -132,8 +132,21 @@ impl PartitionLog {
     /// # Errors
     /// The disk's error, after which the log must be reopened, or that `state` is not valid.
     pub fn restart_after(&mut self, state: &LogState, now_ms: i64) -> io::Result<()> {
+        self.restart_with(state, Some(&state.producers().ok_or(io::ErrorKind::InvalidData)?), now_ms)
+    }
+
+    /// Deletes all local records, and continues at `offset`, where a remote batch begins. The producers there follow
+    /// with [`Self::restore_first_snapshot`]. Blocks.
+    ///
+    /// # Errors
+    /// The disk's error, after which the log must be reopened.
+    pub fn restart_among_remote(&mut self, offset: Offset, now_ms: i64) -> io::Result<()> {
+        let (log_start_offset, epochs) = (self.reader.log_start_offset(), self.reader.leader_epochs());
+        self.restart_with(&LogState { log_start_offset, offset, epochs, producer_snapshot: Bytes::new() }, None, now_ms)
+    }
+
+    fn restart_with(&mut self, state: &LogState, producers: Option<&ProducerStates>, now_ms: i64) -> io::Result<()> {
         let offset = state.offset;
-        let producers = state.producers().ok_or(io::ErrorKind::InvalidData)?;
         self.remove_content()?;
         // An old segment must not reappear beside the new epochs.
         self.folder.sync()?;
@@ -143,7 +156,7 @@ impl PartitionLog {
             epochs.file_to_sync()
         })?;
         let epochs = epochs.map(|path| self.folder.disk.open(&path, OpenMode::Read)).transpose()?;
-        let snapshot = producer_snapshot::write(&self.folder, offset, &producers)?;
+        let snapshot = producers.map(|it| producer_snapshot::write(&self.folder, offset, it)).transpose()?.flatten();
         epochs.iter().chain(&snapshot).try_for_each(|file| file.sync())?;
         write_start(&self.folder, state.log_start_offset)?;
         // This decides: a start that finds no segment discards the other files.
@@ -156,7 +169,7 @@ impl PartitionLog {
         self.reader.cleaned_end.store(0, Ordering::Release);
         self.reader.first_open_transaction.store(0, Ordering::Release);
         self.reader.remote.has_start_file.store(true, Ordering::Release);
-        self.reader.remote.lacks_first_snapshot.store(false, Ordering::Release);
+        self.reader.remote.lacks_first_snapshot.store(producers.is_none(), Ordering::Release);
         self.reader.confirm();
         self.reader.segments.store(Arc::new(vec![Arc::new(segment)]));
         self.reader.log_start_offset.store(state.log_start_offset.0, Ordering::Release);

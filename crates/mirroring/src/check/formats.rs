@@ -22,13 +22,13 @@ const READ_BYTES_MAX: usize = 128 * 1024 * 1024;
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// A larger batch arrives only if it is the first of its response.
 const PARTITION_BYTES: i32 = 16 * 1024;
-const PARTITIONS_PER_FETCH: usize = 64;
+pub(super) const PARTITIONS_PER_FETCH: usize = 64;
 /// The last version of Fetch with the names of topics.
-const FETCH_VERSION_MAX: i16 = 12;
+pub(super) const FETCH_VERSION_MAX: i16 = 12;
 const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// The indexes of the partitions that a broker leads, by topic.
-type LedPartitions<'a> = BTreeMap<&'a str, Vec<i32>>;
+pub(super) type LedPartitions<'a> = BTreeMap<&'a str, Vec<i32>>;
 
 /// The first partitions of all topics sort before their second ones, in case the time does not suffice for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +107,7 @@ async fn read(
     Ok(())
 }
 
-fn fetch_topic(start: &LogStart<'_>) -> FetchTopic {
+pub(super) fn fetch_topic(start: &LogStart<'_>) -> FetchTopic {
     let partition = FetchPartition {
         partition: start.index,
         fetch_offset: start.offset,
@@ -117,7 +117,7 @@ fn fetch_topic(start: &LogStart<'_>) -> FetchTopic {
     FetchTopic { topic: start.topic.to_owned(), partitions: vec![partition], ..Default::default() }
 }
 
-async fn log_starts<'a>(
+pub(super) async fn log_starts<'a>(
     connection: &SourceConnection,
     led: &LedPartitions<'a>,
 ) -> Result<Vec<LogStart<'a>>, SourceError> {

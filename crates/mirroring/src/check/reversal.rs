@@ -1,15 +1,28 @@
-//! Decides which topics of this cluster can follow the cluster that has once mirrored them.
+//! Decides which topics of this cluster can follow the cluster that has once mirrored them, and finds what the plan of
+//! that reversal has to know of the other cluster.
 
 use std::collections::BTreeMap;
 
-use dohle_model::TopicId;
+use dohle_config::TopicConfig;
+use dohle_model::{BrokerId, TopicId};
+use dohle_protocol::messages::check_mirror_response::ReversiblePartition;
 pub(super) use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
 use dohle_protocol::messages::describe_mirrors_response::DescribedTopic;
+use dohle_protocol::messages::fetch_response::PartitionData;
 use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
-use dohle_protocol::mirrors::MirrorState;
+use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use dohle_protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochRequest};
+use dohle_protocol::mirrors::MirrorSeverity::Warning;
+use dohle_protocol::mirrors::{MirrorState, UNKNOWN_OFFSET};
 
-use super::Selection;
+use super::formats::{FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_FETCH, fetch_topic, log_starts};
+use super::report::{StepError, require_success};
+use super::settings::{CLEANUP_POLICY, TOPIC_RESOURCE, request, value};
+use super::{Check, NAMES_PER_REQUEST, Selection};
 use crate::metadata_sync::SyncTarget;
+use crate::source::{SourceCluster, SourceConnection};
+
+const READ_COMMITTED: i8 = 1;
 
 /// A reason has whole sentences.
 type Verdict = Result<ReversibleTopic, &'static str>;
@@ -57,5 +70,128 @@ pub(super) fn judge_topic(
         source_base_epoch: copy.base_epoch,
         stopped_at_ms: copy.changed_at_ms,
         mirrored_end_sum: copy.mirrored_end_sum,
+        ..Default::default()
     })
+}
+
+/// Asks the leaders of the other cluster where their logs begin, where its copies end, and what its stop has aborted.
+pub(super) async fn describe_partitions(
+    source: &SourceCluster,
+    topics: &Selection<'_>,
+    reversible: &mut [ReversibleTopic],
+) -> Result<(), StepError> {
+    let mut leaders = BTreeMap::<i32, LedPartitions<'_>>::new();
+    let mut base_epochs = BTreeMap::new();
+    for topic in reversible.iter() {
+        let Some((name, there)) = topics.get_key_value(topic.name.as_str()) else { continue };
+        base_epochs.insert(*name, topic.source_base_epoch);
+        for partition in &there.partitions {
+            if partition.leader_id < 0 {
+                return Err(format!("{name}-{} has no leader there", partition.partition_index).into());
+            }
+            leaders.entry(partition.leader_id).or_default().entry(name).or_default().push(partition.partition_index);
+        }
+    }
+    let mut found = BTreeMap::<&str, Vec<_>>::new();
+    for (leader, led) in &leaders {
+        let connection = source.connect(BrokerId(*leader)).await?;
+        let starts = log_starts(&connection, led).await?;
+        if starts.len() < led.values().map(Vec::len).sum() {
+            return Err(format!("broker {leader} does not tell where its logs begin").into());
+        }
+        for starts in starts.chunks(PARTITIONS_PER_FETCH) {
+            let ends = mirrored_ends(&connection, starts, &base_epochs).await?;
+            let request = FetchRequest {
+                isolation_level: READ_COMMITTED,
+                topics: ends.iter().map(fetch_topic).collect(),
+                ..Default::default()
+            };
+            let fetched = connection.request_at_most(FETCH_VERSION_MAX, &request).await?;
+            for (start, end) in starts.iter().zip(&ends) {
+                found.entry(start.topic).or_default().push(ReversiblePartition {
+                    partition_index: start.index,
+                    log_start_offset: start.offset,
+                    mirrored_end: end.offset,
+                    aborted_from: aborted_from(end, &fetched),
+                });
+            }
+        }
+    }
+    for topic in reversible {
+        topic.partitions = found.remove(topic.name.as_str()).unwrap_or_default();
+    }
+    Ok(())
+}
+
+/// Returns the partitions in the same order, with the offsets at which their copied epochs end. A log that has
+/// forgotten these epochs names its start.
+async fn mirrored_ends<'a>(
+    connection: &SourceConnection,
+    partitions: &[LogStart<'a>],
+    base_epochs: &BTreeMap<&str, i32>,
+) -> Result<Vec<LogStart<'a>>, StepError> {
+    let mut asked = BTreeMap::<&str, Vec<_>>::new();
+    for LogStart { topic, index, .. } in partitions {
+        let (partition, leader_epoch) = (*index, base_epochs[topic] - 1);
+        asked.entry(topic).or_default().push(OffsetForLeaderPartition {
+            partition,
+            current_leader_epoch: -1,
+            leader_epoch,
+        });
+    }
+    let topics =
+        asked.into_iter().map(|(topic, partitions)| OffsetForLeaderTopic { topic: topic.to_owned(), partitions });
+    let response =
+        connection.request(&OffsetForLeaderEpochRequest { replica_id: -1, topics: topics.collect() }).await?;
+    let end_of = |start: &LogStart<'a>| {
+        let mut of_topic = response.topics.iter().filter(|it| it.topic == start.topic).flat_map(|it| &it.partitions);
+        let found = of_topic.find(|it| it.partition == start.index).ok_or("the response lacks a partition")?;
+        require_success(found.error_code)?;
+        Ok(LogStart { offset: found.end_offset.max(start.offset), ..*start })
+    };
+    partitions.iter().map(end_of).collect()
+}
+
+/// The start of the oldest transaction before `end` that the markers from there on abort, or -1 if there is none.
+fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
+    let mut of_topic = fetched.responses.iter().filter(|it| it.topic == end.topic).flat_map(|it| &it.partitions);
+    let found = of_topic.find(|it| it.partition_index == end.index && it.error_code == 0);
+    let has_read =
+        |it: &&PartitionData| it.high_watermark <= end.offset || it.records.as_ref().is_some_and(|it| !it.is_empty());
+    let Some(found) = found.filter(has_read) else { return UNKNOWN_OFFSET };
+    let starts = found.aborted_transactions.iter().flatten().map(|aborted| aborted.first_offset);
+    starts.filter(|start| *start < end.offset).min().unwrap_or(-1)
+}
+
+/// A reversed topic keeps its limits of retention, and gets the other cluster's `cleanup.policy`.
+pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
+    let Check { here, source, report, .. } = check;
+    let mut differing = Vec::new();
+    for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let asked = request(TOPIC_RESOURCE, &names, &[CLEANUP_POLICY, "retention.ms", "retention.bytes"]);
+        let described = source.ask(None, &asked).await?.results;
+        for topic in topics {
+            let there =
+                described.iter().find(|it| it.resource_name == topic.name).ok_or("the response lacks a topic")?;
+            require_success(there.error_code)?;
+            let own = TopicConfig::resolve(
+                &here.config.topic_defaults,
+                &here.image.topic_overrides(&topic.name.as_str().into()),
+            );
+            let policy = value(there, CLEANUP_POLICY).unwrap_or_default();
+            let gains = |word: &str, has: bool| policy.contains(word) && !has;
+            if gains("compact", own.cleanup_policy.compact) || gains("delete", own.cleanup_policy.delete) {
+                policy.clone_into(&mut topic.new_cleanup_policy);
+            }
+            topic.is_compacted = own.cleanup_policy.compact;
+            let differs = |name, own: i64| value(there, name).is_some_and(|there| there != own.to_string());
+            if differs("retention.ms", own.retention_ms) || differs("retention.bytes", own.retention_bytes) {
+                differing.push(topic.name.clone());
+            }
+        }
+    }
+    let remedy = "They keep the limits that they have here, unless you add --follow-retention.";
+    report.add_list(Warning, "These topics have another retention in the other cluster", &differing, remedy);
+    Ok(())
 }

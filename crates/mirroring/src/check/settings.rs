@@ -13,14 +13,25 @@ use super::report::{Report, StepError, require_success};
 use super::{Check, Contact, NAMES_PER_REQUEST, Selection, is_dohle};
 use crate::source::SourceCluster;
 
-const TOPIC_RESOURCE: i8 = 2;
+pub(super) const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const DEFAULT_SOURCE: i8 = 5;
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 const DELETE_RETENTION: &str = "delete.retention.ms";
 const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+/// The settings of brokers that applications notice, and that no setting of a topic takes along.
+const NOTICED_SETTINGS: [&str; 8] = [
+    "auto.create.topics.enable",
+    "group.max.session.timeout.ms",
+    "group.min.session.timeout.ms",
+    "num.partitions",
+    "offset.metadata.max.bytes",
+    "offsets.retention.minutes",
+    "transaction.max.timeout.ms",
+    "transactional.id.expiration.ms",
+];
 const HOUR_MS: i64 = 3_600_000;
 /// The rate that a connection should reach: 50 MB/s.
 const WANTED_BYTES_PER_MS: u128 = 50_000;
@@ -29,7 +40,7 @@ const DISTANT_FROM: Duration = Duration::from_millis(5);
 /// About as much is in flight with the largest buffers that Linux allows by default.
 const SYSTEM_WINDOW_BYTES: u128 = 2 << 20;
 
-fn request(resource_type: i8, names: &[&str], keys: &[&str]) -> DescribeConfigsRequest {
+pub(super) fn request(resource_type: i8, names: &[&str], keys: &[&str]) -> DescribeConfigsRequest {
     let resource = |name: &&str| DescribeConfigsResource {
         resource_type,
         resource_name: (*name).to_owned(),
@@ -38,7 +49,7 @@ fn request(resource_type: i8, names: &[&str], keys: &[&str]) -> DescribeConfigsR
     DescribeConfigsRequest { resources: names.iter().map(resource).collect(), ..Default::default() }
 }
 
-fn value<'a>(result: &'a DescribeConfigsResult, name: &str) -> Option<&'a str> {
+pub(super) fn value<'a>(result: &'a DescribeConfigsResult, name: &str) -> Option<&'a str> {
     result.configs.iter().find(|config| config.name == name)?.value.as_deref()
 }
 
@@ -54,7 +65,9 @@ pub(super) async fn check_topics(
             source.ask(None, &request(TOPIC_RESOURCE, chunk, &[CLEANUP_POLICY, DELETE_RETENTION])).await?.results
         {
             if value(&topic, CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
-                && value(&topic, DELETE_RETENTION).and_then(|it| it.parse::<i64>().ok()).is_some_and(|it| it < HOUR_MS)
+                && value(&topic, DELETE_RETENTION)
+                    .and_then(|it| it.parse().ok())
+                    .is_some_and(|it| (0..HOUR_MS).contains(&it))
             {
                 short.extend(topics.get_key_value(topic.resource_name.as_str()).map(|(name, _)| *name));
             }
@@ -70,7 +83,8 @@ pub(super) async fn check_topics(
 pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(), StepError> {
     let Check { here, source, report, .. } = check;
     let id = source.brokers().first().copied().ok_or("the source has no brokers")?;
-    let request = request(BROKER_RESOURCE, &[&id.to_string()], &[SEND_BUFFER, AUTHORIZER, ALLOW_EVERYONE]);
+    let names = [&[SEND_BUFFER, AUTHORIZER, ALLOW_EVERYONE][..], &NOTICED_SETTINGS].concat();
+    let request = request(BROKER_RESOURCE, &[&id.to_string()], &names);
     let broker = source.ask(Some(id), &request).await?.results.pop().ok_or("the response is empty")?;
     // Dohle leaves the size to the system unless it is set.
     let is_default = broker.configs.iter().any(|it| it.name == SEND_BUFFER && it.config_source == DEFAULT_SOURCE);
@@ -86,6 +100,13 @@ pub(super) async fn check_broker(check: &Check, contact: &Contact) -> Result<(),
         return Ok(());
     }
     require_success(broker.error_code)?;
+    for name in NOTICED_SETTINGS {
+        let own = here.config.value(name).to_string();
+        if let Some(there) = value(&broker, name).filter(|there| !there.eq_ignore_ascii_case(&own)) {
+            report
+                .add(Warning, format!("{name} is {own} here, and {there:.40} at the source. Clients may notice that."));
+        }
+    }
     if let Some(difference) = here.config.authorizer().and_then(|own| compare_authorizers(&own, &broker)) {
         report.add(Warning, difference);
     }

@@ -3,17 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dohle_config::NamePatterns;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest};
-use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
+use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorSeverity, MirrorState};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::ends::{EndKind, SourceEnds};
 use super::groups::SourceGroups;
 use super::obstacles::Selection;
+use super::offsets::{explain, is_at_work_here};
 use super::progress::Progress;
+use super::status::group_warning;
 use super::{Coordinator, POLL_INTERVAL};
 use crate::local_mirror::find_topic;
 use crate::metadata_sync::SyncError;
@@ -67,6 +70,11 @@ impl Coordinator {
         if request.topics.as_ref().is_some_and(Vec::is_empty) {
             return refusal(ErrorCode::InvalidRequest, "The list of topics is empty.".to_owned());
         }
+        let [Ok(kept_groups), Ok(copied_groups)] =
+            [&request.kept_groups, &request.copied_groups].map(|it| NamePatterns::parse(it))
+        else {
+            return refusal(ErrorCode::InvalidRequest, "A pattern for groups is invalid.".to_owned());
+        };
         let (deadline, image, mirror) = (Instant::now() + timeout, self.local.broker.image.load_full(), &*request.name);
         let names = request.topics.clone().unwrap_or_else(|| {
             image
@@ -91,7 +99,15 @@ impl Coordinator {
             return success;
         }
 
-        let mut attempt = Attempt { coordinator: self, selection: &selection, delays: Vec::new() };
+        let mut attempt = Attempt {
+            coordinator: self,
+            selection: &selection,
+            kept_groups,
+            copied_groups,
+            delays: Vec::new(),
+            needs_choice: false,
+            warnings: Vec::new(),
+        };
         let outcome = tokio::select! {
             biased;
             () = called_off => Ok(require_none(vec!["The attempt was interrupted.".to_owned()])),
@@ -111,12 +127,12 @@ impl Coordinator {
             obstacles.push(format!("There are {omitted} further obstacles."));
         }
         if !obstacles.is_empty() {
-            return CutOverMirrorResponse { obstacles, ..Default::default() };
+            return CutOverMirrorResponse { obstacles, needs_choice: attempt.needs_choice, ..Default::default() };
         }
         let stopping = selection.topics.values().map(|id| id.0).collect();
         let update = UpdateMirrorRequest { name: mirror.to_owned(), stopping, stops_mirror, ..Default::default() };
         let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await {
-            Ok(Ok(_)) => return success,
+            Ok(Ok(_)) => return CutOverMirrorResponse { warnings: attempt.warnings, ..success },
             Ok(Err(DestinationError::Refused { message, .. })) => {
                 let obstacles = vec![format!("The controller has refused the stop ({message}).")];
                 return CutOverMirrorResponse { obstacles, ..Default::default() };
@@ -134,6 +150,13 @@ impl Coordinator {
 struct Attempt<'a> {
     coordinator: &'a Coordinator,
     selection: &'a Selection<'a>,
+    /// The groups that the operator says have moved first.
+    kept_groups: NamePatterns,
+    /// The groups that the operator says have only been tried here.
+    copied_groups: NamePatterns,
+    /// Whether a group is ahead of the source, and among neither.
+    needs_choice: bool,
+    warnings: Vec<String>,
     /// What it waits for. These are the obstacles if the time runs out.
     delays: Vec<String>,
 }
@@ -142,6 +165,8 @@ impl Attempt<'_> {
     async fn run(&mut self, quiet_time: Duration) -> Result<(), Obstacles> {
         let (coordinator, selection) = (self.coordinator, self.selection);
         require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
+        // A share group without lag has finished the records before these ends.
+        coordinator.read_ends(EndKind::HighWatermark).await?;
         let groups = coordinator.read_groups(true).await?;
         let ends = coordinator.read_ends(EndKind::LogEnd).await?;
         let quiet_since = Instant::now();
@@ -154,6 +179,7 @@ impl Attempt<'_> {
         self.delays.clear();
         let later = coordinator.read_groups(true).await?;
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
+        self.warnings = selection.unfinished_share_groups(&later).take(OBSTACLES_MAX).collect();
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)
@@ -206,8 +232,19 @@ impl Attempt<'_> {
     }
 
     /// The offsets also wait for the topics that stay mirrored, which may have the output of these groups.
-    async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
+    async fn copy_offsets(&mut self, mut groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
         let (coordinator, selection) = (self.coordinator, self.selection);
+        for (id, group) in groups.groups.iter_mut().filter(|(id, _)| self.copied_groups.matches(id)) {
+            if self.kept_groups.matches(id) {
+                self.needs_choice = true;
+                return Err(Obstacles(vec![
+                    group_warning(id, "matches both --keep-offsets and --copy-offsets").message,
+                ]));
+            }
+            let selected =
+                group.overrides_before_ms.iter_mut().filter(|(name, _)| selection.topics.contains_key(*name));
+            selected.for_each(|(_, before_ms)| *before_ms = i64::MAX);
+        }
         let ids = BTreeSet::from_iter(selection.ids());
         let has_copies = coordinator.history.lock().await.copied.topics().any(|id| ids.contains(&id));
         if !has_copies && !groups.groups.values().any(|group| selection.is_used_by(group)) {
@@ -221,8 +258,14 @@ impl Attempt<'_> {
         self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
         let mut refused = coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
         let is_needed = |id: &String| snapshot.groups.groups.get(id).is_none_or(|group| selection.is_used_by(group));
-        refused.retain(|finding| finding.group.iter().all(is_needed));
-        require_none(refused.into_iter().map(|finding| finding.message).collect())?;
+        // A group that was given the source's offsets can only be ahead in other topics.
+        let is_settled = |id: &str, code| {
+            (is_at_work_here(code) && self.kept_groups.matches(id))
+                || (code == AHEAD_OF_SOURCE && self.copied_groups.matches(id))
+        };
+        refused.retain(|id, code| is_needed(id) && !is_settled(id, *code));
+        self.needs_choice = refused.values().any(|code| *code == AHEAD_OF_SOURCE);
+        require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())?;
         Ok(snapshot.groups)
     }
 }

@@ -42,6 +42,7 @@ impl CopiedPartitions {
                     topic_id,
                     partition_index,
                     offset: NO_OFFSET,
+                    overrides_before_ms: 0,
                     ..Default::default()
                 };
                 let offsets = partitions.iter().map(deletion).collect();

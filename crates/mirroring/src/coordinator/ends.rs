@@ -150,7 +150,8 @@ impl SourceEnds {
         let state = image.mirrors().get(mirror).map(|mirror| mirror.state);
         for topic in metadata.topics {
             let name = TopicName::from(topic.name.unwrap_or_default());
-            let is_missing = image.topic(&name).is_none() && !topic.is_internal && is_included(&name);
+            let is_awaited = !topic.is_internal && is_included(&name) && !image.mirrors().has_moved(mirror, &name);
+            let is_missing = image.topic(&name).is_none() && is_awaited;
             let is_wanted = self.topics.contains_key(&name) || (is_missing && state == Some(MirrorState::Mirroring));
             if !is_wanted {
                 self.late_topics.extend((is_missing && state == Some(MirrorState::Stopped)).then_some(name));

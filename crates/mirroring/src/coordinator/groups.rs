@@ -7,6 +7,7 @@ use dohle_model::{BrokerId, TopicName};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use dohle_protocol::messages::list_groups_response::ListedGroup;
 use dohle_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use dohle_protocol::messages::{
     DescribeGroupsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, ListGroupsRequest,
@@ -36,6 +37,8 @@ pub(super) struct SourceOffset {
     pub(super) offset: i64,
     pub(super) leader_epoch: i32,
     pub(super) metadata: String,
+    /// Whether a share group has no lag here.
+    pub(super) is_drained: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,6 +48,8 @@ pub(super) struct SourceGroup {
     pub(super) is_empty: Option<bool>,
     /// By topic, in the order of the partitions.
     pub(super) offsets: BTreeMap<TopicName, Vec<SourceOffset>>,
+    /// By topic, the time before which commits in this cluster give way to these offsets, in milliseconds since 1970.
+    pub(super) overrides_before_ms: BTreeMap<TopicName, i64>,
     /// The topics in which an open transaction is about to change its offsets.
     pub(super) pending_topics: Vec<TopicName>,
     /// Why some or all of its offsets are missing.
@@ -100,6 +105,22 @@ impl SourceGroups {
     }
 }
 
+/// Returns the topics in which each of these groups of a broker has offsets, as far as the source tells.
+pub(crate) async fn topics_of_groups(
+    source: &SourceCluster,
+    broker: BrokerId,
+    listed: Vec<ListedGroup>,
+) -> Result<Vec<(String, Vec<TopicName>)>, SourceError> {
+    let mut groups: Vec<_> = listed.into_iter().map(unread).collect();
+    GroupReader { source, is_for_cut_over: false }.complete(broker, &mut groups).await?;
+    Ok(groups.into_iter().map(|(id, group)| (id, group.offsets.into_keys().collect())).collect())
+}
+
+fn unread(group: ListedGroup) -> (String, SourceGroup) {
+    let (is_share_group, is_empty) = (group.group_type.eq_ignore_ascii_case("share"), is_empty(&group.group_state));
+    (group.group_id, SourceGroup { is_share_group, is_empty, ..Default::default() })
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct GroupReader<'a> {
     pub(super) source: &'a SourceCluster,
@@ -141,12 +162,8 @@ impl GroupReader<'_> {
     async fn read_listed(self, broker: BrokerId) -> Result<Vec<(String, SourceGroup)>, SourceError> {
         let listed = self.source.ask(Some(broker), &ListGroupsRequest::default()).await?;
         SourceError::check(listed.error_code)?;
-        let mut groups = Vec::new();
-        for group in listed.groups.into_iter().filter(|group| self.source.config().includes_group(&group.group_id)) {
-            let (is_share_group, is_empty) =
-                (group.group_type.eq_ignore_ascii_case("share"), is_empty(&group.group_state));
-            groups.push((group.group_id, SourceGroup { is_share_group, is_empty, ..Default::default() }));
-        }
+        let included = listed.groups.into_iter().filter(|group| self.source.config().includes_group(&group.group_id));
+        let mut groups: Vec<_> = included.map(unread).collect();
         self.complete(broker, &mut groups).await?;
         Ok(groups)
     }
@@ -224,7 +241,7 @@ impl GroupReader<'_> {
                     let partitions = topic.partitions.into_iter().map(|it| {
                         let (partition, offset) = (it.partition_index, it.committed_offset);
                         let (leader_epoch, metadata) = (it.committed_leader_epoch, it.metadata.unwrap_or_default());
-                        (it.error_code, SourceOffset { partition, offset, leader_epoch, metadata })
+                        (it.error_code, SourceOffset { partition, offset, leader_epoch, metadata, is_drained: false })
                     });
                     group.add(topic.name, partitions);
                 }
@@ -263,8 +280,11 @@ impl GroupReader<'_> {
             let group = groups.entry(described.group_id).or_insert(answered(described.error_code));
             for topic in described.topics {
                 let partitions = topic.partitions.iter().map(|it| {
-                    let (partition, offset) = (it.partition_index, it.start_offset);
-                    (it.error_code, SourceOffset { partition, offset, leader_epoch: -1, metadata: String::new() })
+                    let (partition, offset, is_drained) = (it.partition_index, it.start_offset, it.lag == 0);
+                    (
+                        it.error_code,
+                        SourceOffset { partition, offset, leader_epoch: -1, is_drained, ..Default::default() },
+                    )
                 });
                 group.add(topic.topic_name, partitions);
             }

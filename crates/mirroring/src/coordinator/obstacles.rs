@@ -103,6 +103,18 @@ impl Selection<'_> {
         findings.into_iter().map(|finding| finding.message).collect()
     }
 
+    /// Warns of the share groups that keep their start offsets.
+    pub(super) fn unfinished_share_groups<'a>(&'a self, read: &'a SourceGroups) -> impl Iterator<Item = String> + 'a {
+        let has_lag = |group: &SourceGroup| {
+            let selected = group.offsets.iter().filter(|(name, _)| self.topics.contains_key(*name));
+            selected.flat_map(|(_, offsets)| offsets).any(|offset| !offset.is_drained)
+        };
+        let predicate = "has a lag, or one that the source does not tell. It continues at its start offsets, and so may \
+                         deliver acknowledged records again";
+        let unfinished = read.groups.iter().filter(move |(_, group)| group.is_share_group && has_lag(group));
+        unfinished.map(move |(id, _)| group_warning(id, predicate).message)
+    }
+
     pub(super) fn moved_offsets(&self, before: &SourceGroups, after: &SourceGroups) -> Vec<String> {
         let (ids, none) = (BTreeSet::from_iter(before.groups.keys().chain(after.groups.keys())), BTreeMap::new());
         let has_moved = |id: &&String| {

@@ -9,7 +9,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::SyncMirrorRequest;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
-use dohle_protocol::mirrors::MirrorState;
+use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorState};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -98,13 +98,13 @@ impl Coordinator {
         }
     }
 
-    /// Commits offsets, and returns a finding for each group that has not taken them.
+    /// Commits offsets, and returns the reason of each group that has not taken them.
     pub(super) async fn commit(
         &self,
         history: &mut CommitHistory,
         snapshot: &Snapshot,
         mut copy: OffsetCopy,
-    ) -> Vec<DescribedFinding> {
+    ) -> BTreeMap<String, ErrorCode> {
         let (read_at, count) = (snapshot.groups.started_at, copy.groups.len());
         history.read_at = history.read_at.max(Some(read_at));
         let unread = snapshot.groups.problems();
@@ -115,11 +115,12 @@ impl Coordinator {
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
         history.copied.settle(&deleted, &refused);
-        let is_complete = has_all && refused.values().all(|code| *code == ErrorCode::NonEmptyGroup);
-        let refused: Vec<_> = refused.iter().map(|(id, code)| explain(id, *code)).collect();
+        self.changes.lock().on_copied(|id| !refused.contains_key(id));
+        let is_complete = has_all && refused.values().all(|code| is_at_work_here(*code));
+        let findings = refused.iter().map(|(id, code)| explain(id, *code)).collect();
         {
             let mut status = self.local.status.lock();
-            status.report(Activity::CopyingOffsets, [unread, copy.left_out, refused.clone()].concat());
+            status.report(Activity::CopyingOffsets, [unread, copy.left_out, findings].concat());
             status.copied_groups = count.saturating_sub(refused.len());
             status.offsets_read_at = is_complete.then_some(read_at).or(status.offsets_read_at);
         }
@@ -214,8 +215,17 @@ fn batch_length(groups: &[&CopiedGroup]) -> usize {
     last.map_or(groups.len(), |last| last + 1)
 }
 
-fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
+/// Whether a group has refused a copy because of its own readers in this cluster.
+pub(super) fn is_at_work_here(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NonEmptyGroup | AHEAD_OF_SOURCE)
+}
+
+pub(super) fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
     let reason = match code {
+        AHEAD_OF_SOURCE => {
+            "it has read further in this cluster. If it has moved, stop the mirror with --keep-offsets. If that was a \
+             trial, use --copy-offsets"
+        }
         ErrorCode::NonEmptyGroup => "it has members in this cluster",
         ErrorCode::GroupIdNotFound => "a group of another type has its id here. Delete that, or set groups.exclude",
         ErrorCode::UnsupportedVersion => "this cluster stores no share groups. Enable them, or set groups.exclude",

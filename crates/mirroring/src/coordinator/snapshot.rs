@@ -101,7 +101,16 @@ impl Snapshot {
             let all = group.offsets.iter().flat_map(|(name, offsets)| offsets.iter().map(move |offset| (name, offset)));
             let offsets = all.filter_map(|(name, source)| {
                 let &(id, end) = reached.get(&(name, source.partition))?;
+                // What a former source has committed before its reversal has not moved here.
+                let reversal = image.mirrors().topic(id).filter(|topic| topic.is_reversed);
+                let changed_after_ms = group.overrides_before_ms.get(name).copied().unwrap_or(0);
+                let overrides_before_ms = match reversal {
+                    Some(topic) if group.is_share_group && !topic.has_caught_up => i64::MAX,
+                    Some(topic) => changed_after_ms.max(topic.changed_at_ms),
+                    None => changed_after_ms,
+                };
                 Some(CopiedOffset {
+                    overrides_before_ms,
                     topic_id: id.0,
                     partition_index: source.partition,
                     // A client can commit any number.

@@ -88,7 +88,7 @@ fn ends(output: &[i64]) -> SourceEnds {
 
 /// The empty group "app" has this offset in "input".
 fn groups(offset: i64) -> SourceGroups {
-    let offset = SourceOffset { partition: 0, offset, leader_epoch: 3, metadata: "note".to_owned() };
+    let offset = SourceOffset { partition: 0, offset, leader_epoch: 3, metadata: "note".to_owned(), is_drained: false };
     let group =
         SourceGroup { is_empty: Some(true), offsets: [("input".into(), vec![offset])].into(), ..Default::default() };
     SourceGroups { started_at: Instant::now(), groups: [("app".to_owned(), group)].into(), gaps: Vec::new() }

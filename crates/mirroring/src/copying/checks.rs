@@ -6,7 +6,7 @@ mod tests;
 
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
-use dohle_protocol::record_batch::{BatchError, BatchHeader};
+use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
 use dohle_protocol::stored_batch::old_message_size;
 
 /// No real log gets this far, and sums of offsets below it cannot overflow.
@@ -41,6 +41,26 @@ impl Failure {
              delete.retention.ms. Tombstones or transaction markers may be missing."
         );
         Self { cause: MirrorFailureCause::Compacted, recovery_offset: Offset(0), message }
+    }
+
+    /// `bytes` begin with the damaged batch. Its header is only a hint, so the next one counts first.
+    pub(super) fn damaged(end: Offset, bytes: &[u8], source_end: Offset) -> Self {
+        let header = BatchHeader::decode(bytes).ok();
+        if header.is_some_and(|header| header.is_control()) {
+            return Self::unreadable(end, "has a damaged transaction marker");
+        }
+        let next = header.and_then(|header| BatchHeader::decode(bytes.get(header.size_bytes()..)?).ok());
+        let next = next.map(|next| Offset(next.base_offset)).filter(|next| *next > end && *next <= source_end);
+        let count = header.map_or(1, |header| i64::from(header.last_offset_delta.max(0)) + 1);
+        let recovery_offset = next.unwrap_or(end.plus(count).min(source_end.max(end.plus(1))));
+        let message = format!("The source has a damaged batch at the offsets {end} to {}.", recovery_offset.0 - 1);
+        Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }
+    }
+
+    /// A failure that no recovery can pass, because it is unknown what it would skip.
+    pub(super) fn unreadable(end: Offset, predicate: &str) -> Self {
+        let message = format!("The source {predicate} at offset {end}, which a recovery cannot skip.");
+        Self { cause: MirrorFailureCause::Damaged, recovery_offset: end, message }
     }
 
     pub(super) fn old_format(end: Offset, behind: Offset) -> Self {
@@ -114,6 +134,11 @@ pub(super) fn is_same_batch(own: &BatchHeader, fetched: &BatchHeader, is_compact
     origin(own) == origin(fetched) && (own.crc == fetched.crc || is_rewritten(own) || is_rewritten(fetched))
 }
 
+/// Whether `records` begin with a whole batch whose checksum is wrong.
+pub(super) fn begins_with_corrupt_batch(records: &[u8]) -> bool {
+    matches!(BatchHeader::decode_complete(records), Ok(Some(header)) if !crc_is_right(&records[..header.size_bytes()]))
+}
+
 /// Why the next fetched bytes cannot be appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchObstacle {
@@ -128,7 +153,12 @@ pub enum BatchObstacle {
 /// Returns the size in bytes of the whole batches at the start of `records` that may follow a log that ends at `end`,
 /// and what is wrong with the next one. The first batch may begin before `end`. The log verifies the checksums.
 #[must_use]
-pub fn inspect_batches(records: &[u8], mut end: Offset, base_epoch: LeaderEpoch) -> (usize, Option<BatchObstacle>) {
+pub fn inspect_batches(
+    records: &[u8],
+    mut end: Offset,
+    source_end: Offset,
+    base_epoch: LeaderEpoch,
+) -> (usize, Option<BatchObstacle>) {
     let (mut size_bytes, mut first) = (0, None);
     let obstacle = loop {
         let header = match BatchHeader::decode_complete(&records[size_bytes..]) {
@@ -145,7 +175,12 @@ pub fn inspect_batches(records: &[u8], mut end: Offset, base_epoch: LeaderEpoch)
             && (0..i32::MAX).contains(&header.last_offset_delta)
             && (0..=header.last_offset_delta + 1).contains(&header.record_count)
             && header.last_offset() >= end.0;
-        if !is_possible {
+        // No checksum covers the offset, and one that is too high would make the log skip all records up to it.
+        let is_misplaced = || {
+            let next = BatchHeader::decode(&records[size_bytes + header.size_bytes()..]);
+            header.base_offset >= source_end.0 || next.is_ok_and(|next| next.base_offset <= header.last_offset())
+        };
+        if !is_possible || (header.base_offset > end.0 && is_misplaced()) {
             break Some(BatchObstacle::Malformed);
         }
         if header.partition_leader_epoch >= base_epoch.0 {

@@ -3,6 +3,8 @@
 
 mod appending;
 mod comparing;
+mod pacing;
+mod skipping;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,6 +23,7 @@ use dohle_seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use self::pacing::FetchSize;
 use super::checks::Failure;
 use super::progress::Problem;
 use super::{LedPartition, Shared};
@@ -38,6 +41,9 @@ const HOLD_INTERVAL: Duration = Duration::from_millis(100);
 const THROTTLED_MAX: Duration = Duration::from_secs(30);
 /// The memory for the fetches of all mirrors on a node without a memory limit.
 const FETCHES_BYTES: usize = 256 << 20;
+/// A partition fails once the source has called its records corrupt so often in a row. That takes a minute, in which a
+/// source that is Dohle may repair them.
+const CORRUPT_ATTEMPTS: u32 = 24;
 /// The last version of Fetch that names topics.
 const FETCH_BY_NAME_MAX: i16 = 12;
 
@@ -84,6 +90,8 @@ struct Cursor {
     source_offsets: Option<Range<Offset>>,
     /// An earlier end that is not committed yet, and the bytes after it.
     uncommitted: (Offset, usize),
+    /// The start of the source, if it lies beyond the end and the log keeps its records. Fetches continue there.
+    gap_end: Option<Offset>,
 }
 
 /// The state of a partition in its lane.
@@ -94,6 +102,9 @@ struct LanePartition {
     cursor: Option<Cursor>,
     /// The number of errors in a row.
     errors: u32,
+    fetch_size: FetchSize,
+    /// Its end at the last sweep, if the source had more then.
+    behind_at: Option<Offset>,
 }
 
 pub(super) struct Lane {
@@ -107,7 +118,8 @@ pub(super) struct Lane {
     by_source_id: BTreeMap<TopicId, TopicId>,
     /// The partitions outside the session, with the time of their next attempt.
     waiting: BTreeMap<PartitionKey, Instant>,
-    session: FetchSession<(LeaderEpoch, Offset)>,
+    /// With the size that each partition asks for.
+    session: FetchSession<(LeaderEpoch, Offset, i32)>,
     /// Whether partitions have left the session since the last fetch, which the source does not know yet.
     has_departures: bool,
     /// The number of fetches on this connection.
@@ -210,7 +222,9 @@ impl Lane {
             self.by_source_id.insert(route.source_topic_id, key.0);
             self.partitions.entry(key).or_insert_with(|| {
                 self.waiting.insert(key, Instant::now());
-                LanePartition { source_epoch: route.source_epoch, route, cursor: None, errors: 0 }
+                let (source_epoch, fetch_size) =
+                    (route.source_epoch, FetchSize::new(self.source.config().fetch_max_bytes));
+                LanePartition { source_epoch, route, cursor: None, errors: 0, fetch_size, behind_at: None }
             });
         }
     }
@@ -232,7 +246,8 @@ impl Lane {
             (None, Some(_)) if self.has_departures => self.session.reset(),
             _ => {}
         }
-        self.session.set_position(key, offset.map(|offset| (partition.source_epoch, offset)));
+        self.session
+            .set_position(key, offset.map(|offset| (partition.source_epoch, offset, partition.fetch_size.bytes())));
     }
 
     /// The name and the source's id of the topic with this id here.
@@ -252,10 +267,10 @@ impl Lane {
             max_bytes: i32::try_from(share_bytes.max(1)).unwrap_or(i32::MAX).min(config.fetch_max_bytes),
             ..FetchRequest::default()
         };
-        self.session.fill(&mut request, |(epoch, offset)| FetchPartition {
+        self.session.fill(&mut request, |(epoch, offset, size_bytes)| FetchPartition {
             current_leader_epoch: epoch.0,
             fetch_offset: offset.0,
-            partition_max_bytes: config.fetch_max_bytes,
+            partition_max_bytes: size_bytes,
             ..FetchPartition::default()
         });
         // A source that has no room for a session would always fill its response with the same partitions.
@@ -297,19 +312,14 @@ impl Lane {
                 if let Some((before, partition)) = self.session.position(key).zip(self.partitions.get_mut(&key)) {
                     let step = partition.take(&self.shared, answer, sent_at).await;
                     self.settle(key, step, now);
-                    has_moved |= self.session.position(key) > Some(before);
+                    has_moved |= self.session.position(key).is_some_and(|after| after.1 > before.1);
                 }
             }
         }
         self.shared.rate.record(size_bytes);
         if !is_refused && now - self.swept_at >= SWEEP_INTERVAL {
             self.swept_at = now;
-            for partition in self.partitions.values_mut() {
-                partition.confirm(sent_at);
-                if let Some(Cursor { source_offsets: Some(source), .. }) = &partition.cursor {
-                    partition.route.led.follow_start(&self.shared, source.start);
-                }
-            }
+            self.sweep(sent_at, size_bytes < request.max_bytes.unsigned_abs() as usize / 2);
         }
         if response.throttle_time_ms > 0 && now - self.swept_at >= THROTTLED_MAX {
             self.report("The source throttles the mirror. Raise consumer_byte_rate for its user or client id.");
@@ -319,11 +329,29 @@ impl Lane {
         }
         Ok(())
     }
+
+    /// Looks at all partitions after the fetch that was sent at `sent_at`, whose response `had_room` for more records.
+    fn sweep(&mut self, sent_at: Instant, had_room: bool) {
+        for (key, partition) in &mut self.partitions {
+            partition.confirm(sent_at);
+            let Some(Cursor { end, source_offsets: Some(source), .. }) = &partition.cursor else { continue };
+            partition.route.led.follow_start(&self.shared, source.start);
+            let before = std::mem::replace(&mut partition.behind_at, (*end < source.end).then_some(*end));
+            if let Some((epoch, offset, _)) = self.session.position(*key).filter(|_| had_room && before == Some(*end)) {
+                partition.fetch_size.on_starved(Instant::now());
+                self.session.set_position(*key, Some((epoch, offset, partition.fetch_size.bytes())));
+            }
+        }
+    }
 }
 
 impl LanePartition {
-    fn on_error(&mut self, shared: &Shared, error: CopyError) {
+    fn on_error(&mut self, shared: &Shared, mut error: CopyError) {
         let Route { led, source_epoch, source_topic_id } = &self.route;
+        let is_corrupt = matches!(error, CopyError::Refused(code) if code == ErrorCode::CorruptMessage.code());
+        if let Some(cursor) = self.cursor.as_ref().filter(|_| is_corrupt && self.errors >= CORRUPT_ATTEMPTS) {
+            error = CopyError::Failed(Failure::unreadable(cursor.end, "cannot read its records"));
+        }
         (self.cursor, self.errors) = (None, self.errors.saturating_add(1));
         shared.needs_leaders.notify_one();
         let problem = match error {
@@ -335,11 +363,13 @@ impl LanePartition {
             }
             CopyError::Transient(text) => Problem::Transient(text),
             CopyError::Failed(Failure { cause, recovery_offset, message }) => {
+                let (cause, is_damaged) = cause.to_stored();
                 let failed = FailedPartition {
                     topic_id: led.partition.topic_id().0,
                     partition_index: led.partition.index().0,
                     leader_epoch: led.leader_epoch.0,
-                    cause: cause.code(),
+                    cause,
+                    is_damaged,
                     recovery_offset: recovery_offset.0,
                     message: message.clone(),
                 };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use dohle_config::TopicConfig;
 use dohle_metadata::mirrors::MirrorImage;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::PartitionIndex;
@@ -60,6 +61,7 @@ impl MirrorManager {
                 source_topic_id: mirrored.source_topic_id.0,
                 base_epoch: mirrored.base_epoch.0,
                 has_caught_up: mirrored.has_caught_up,
+                has_own_retention: mirrored.has_own_retention,
                 partition_count: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
                 mirrored_end_sum: mirrored.mirrored_end_sum,
                 uncopied_records: uncopied.unwrap_or(-1),
@@ -102,6 +104,10 @@ impl MirrorManager {
             described.failure_cause = failure.cause.code();
             described.recovery_offset = failure.recovery_offset.0;
             described.problem = Some(failure.message.clone());
+            let config =
+                TopicConfig::resolve(&self.broker.effective.load().topic_defaults, &image.topic_overrides(&topic.name));
+            let has_own_retention = image.mirrors().topic(topic.id)?.has_own_retention;
+            described.keeps_records = failure.cause.keeps_records(has_own_retention, config.cleanup_policy.compact);
         }
         (described.leader_epoch >= 0 || described.failure_cause != 0).then_some(described)
     }
@@ -110,6 +116,7 @@ impl MirrorManager {
 fn describe_mirror(image: &Image, definition: &MirrorImage, view: Option<&MirrorView>) -> DescribedMirror {
     let MirrorImage { name, state, source_cluster_id, configs } = definition.clone();
     let mut described = DescribedMirror {
+        moved_topics: image.mirrors().moved_topics(&name).map(str::to_owned).collect(),
         name,
         state: state.code(),
         source_cluster_id,

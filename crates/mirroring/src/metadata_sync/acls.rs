@@ -17,7 +17,7 @@ use dohle_protocol::mirrors::MirrorSeverity::{Error, Note, Warning};
 use dohle_security::{Acl, Cidr, Operation, PatternType, Permission, ResourceType, is_network};
 
 use super::acl_sets::{ANY, Names, Volume, WantedAcls};
-use super::copies::MUTUAL;
+use super::copies::{MUTUAL, REMOVED};
 use super::{Round, SyncError};
 
 const EVERYONE: &str = "User:*";
@@ -166,15 +166,28 @@ impl Round<'_> {
             if entry.is_some() { &mut topics.detached } else { &mut topics.foreign }.insert(name);
             topics.stopped.extend(entry.filter(|entry| !entry.state.follows_source()).map(|_| name));
         }
+        // A team that has moved may delete its topic, and create it again.
+        for name in image.mirrors().moved_topics(self.target.name).map(Names::one) {
+            topics.foreign.remove(&name);
+            topics.detached.insert(name);
+            topics.stopped.insert(name);
+        }
         let reversed = image.mirrors().topics_of(self.target.name).filter(|(_, entry)| entry.is_reversed);
         let reversed = reversed.filter_map(|(id, _)| Some(Names::one(image.topic_by_id(id)?.name.as_str())));
         topics.reversed = reversed.filter(|name| topics.mirrored.contains(name)).collect();
         let copies = self.copies().filter_map(|copy| if let MirrorCopy::Acl(acl) = copy { Some(acl) } else { None });
         let copied: BTreeSet<Acl> = copies.collect();
+        // What an operator has removed stays noted as a copy, and comes back neither whole nor in parts.
+        let is_revoked = |acl: &Acl| copied.contains(acl) && !image.acls().contains(acl);
+        let (revoked, source): (BTreeSet<_>, BTreeSet<_>) = source.iter().cloned().partition(is_revoked);
         let mut wanted = WantedAcls::new(&copied);
-        self.want_topic_acls(source, &copied, &topics, &mut wanted)?;
-        self.want_other_acls(source, &copied, &topics, &mut wanted)?;
-        let WantedAcls { acls: wanted, adopted, omitted, .. } = wanted;
+        self.want_topic_acls(&source, &copied, &topics, &mut wanted)?;
+        self.want_other_acls(&source, &copied, &topics, &mut wanted)?;
+        let WantedAcls { acls: mut wanted, adopted, omitted, .. } = wanted;
+        wanted.extend(revoked);
+        for acl in wanted.iter().filter(|acl| is_revoked(acl)) {
+            self.report_left_out(&MirrorCopy::Acl(acl.clone()), REMOVED);
+        }
         if !omitted.is_empty() {
             let message = "Some ACLs are too long or too many to be copied. Add those for prefixes and for * here, so \
                            that they need no copy for each topic.";
@@ -206,7 +219,8 @@ impl Round<'_> {
         }
         let change = |acl: &Acl, value| ChangedCopy { key: MirrorCopy::Acl(acl.clone()).key(), value };
         let added = |denies| {
-            let missing = wanted.iter().filter(|acl| !image.acls().contains(acl)).map(|acl| (acl, ""));
+            let missing =
+                wanted.iter().filter(|acl| !image.acls().contains(acl) && !is_revoked(acl)).map(|acl| (acl, ""));
             let added = missing.chain(adopted.iter().map(|acl| (acl, MirrorCopy::ADOPTED)));
             added
                 .filter(|(acl, _)| is_denial(acl) == denies)

@@ -14,6 +14,7 @@ use super::{COPIES_MAX, Finding, Round, SyncError};
 const VALUE_BYTES_MAX: usize = 1000;
 
 pub(super) const MUTUAL: &str = "the source mirrors this cluster, too. Set it in both";
+pub(super) const REMOVED: &str = "it has been removed here";
 
 impl Round<'_> {
     pub(super) fn quota_changes(&mut self, described: Result<Vec<EntryData>, SyncError>) -> Vec<ChangedCopy> {
@@ -80,6 +81,7 @@ impl Round<'_> {
             match present {
                 Some(present) if present == value => {}
                 Some(_) if !is_copied => self.report_left_out(&copy, "it has been set to another value here"),
+                None if is_copied => self.report_left_out(&copy, REMOVED),
                 _ if self.is_mutual && !is_copied => self.report_left_out(&copy, MUTUAL),
                 _ if key.len() > MirrorCopy::KEY_LENGTH_MAX || value.len() > VALUE_BYTES_MAX => {
                     self.report_left_out(&copy, "it is too long");

@@ -16,6 +16,8 @@ const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 /// Kafka 3.6 has split this setting into the next two, and 4.0 has removed it.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// Stands for no limit where a time is added to the setting.
+const CENTURY_MS: &str = "3155760000000";
 /// The copied settings are numbers and a few words.
 const VALUE_BYTES_MAX: usize = 100;
 
@@ -27,7 +29,10 @@ impl Round<'_> {
         configs: Vec<DescribeConfigsResourceResult>,
     ) -> Vec<CopiedConfig> {
         let stored = self.target.image.topic_overrides(&topic.into());
-        let described = with_current_names(configs);
+        let image = self.target.image;
+        let entry = image.topic(topic).and_then(|topic| image.mirrors().topic(topic.id));
+        let mut described = with_current_names(configs);
+        described.iter_mut().for_each(|(name, (value, _))| translate(name, value));
         // A source that hides its retention must not bring this cluster's default into force.
         let is_gone = |name: &&String| !described.contains_key(*name) && !RETENTION_SETTINGS.contains(&name.as_str());
         let gone = stored.keys().filter(is_gone).filter(|name| self.config.copies_topic_config(name));
@@ -36,7 +41,7 @@ impl Round<'_> {
             self.findings.add(Warning, format!("The source does not tell {name} of some topics, so it is not copied."));
         }
         for (name, (value, origin)) in described {
-            if !self.is_copied(topic, &name, &value, origin) {
+            if entry.is_some_and(|it| it.keeps_setting(&name)) || !self.is_copied(topic, &name, &value, origin) {
                 continue;
             }
             let is_needed = origin == ConfigSource::Topic.code()
@@ -80,6 +85,18 @@ impl Round<'_> {
         self.findings.add_for_topic(severity_of_uncopied(name), topic, message);
         false
     }
+}
+
+/// Replaces a value with which another product, such as Redpanda, turns something off, and which Kafka refuses.
+fn translate(name: &str, value: &mut String) {
+    let translated = match (name, value.as_str()) {
+        ("delete.retention.ms" | "segment.ms", "-1") => CENTURY_MS,
+        ("max.compaction.lag.ms", "-1") => &i64::MAX.to_string(),
+        ("cleanup.policy", "none") => "",
+        ("compression.type", "none") => "uncompressed",
+        _ => return,
+    };
+    translated.clone_into(value);
 }
 
 /// The values with the codes of their origins.

@@ -45,7 +45,11 @@ impl Round<'_> {
         let mut selection = Selection::default();
         for topic in metadata.topics.iter().filter(|topic| !topic.is_internal) {
             let Some(name) = topic.name.as_ref().filter(|name| self.config.includes_topic(name)) else { continue };
-            if returning.contains(name) {
+            if self.target.image.mirrors().has_moved(self.target.name, name) {
+                let message =
+                    format!("The topic {name} is not copied anew, because it was stopped before its deletion here.");
+                self.findings.add_for_topic(Note, name, message);
+            } else if returning.contains(name) {
                 self.findings.add(Note, "Topics that the source mirrors from this cluster are left out.");
             } else if let Err(reason) = self.select_topic(name, topic, &mut selection) {
                 self.findings.add_for_topic(

@@ -18,7 +18,10 @@ static SCHEMAS: LazyLock<Vec<RecordSchema>> = LazyLock::new(|| {
         include_str!("../../../protocol/schema/records.tsv"),
         include_str!("../../../protocol/schema/own-records.tsv"),
     ];
-    tables.into_iter().flat_map(schemas).collect()
+    let [mut all, own] = tables.map(schemas);
+    // Kafka's formatters do not show the tagged fields that our table adds to their records.
+    all.extend(own.into_iter().filter(|schema| schema.log == "metadata"));
+    all
 });
 
 /// A type of record.

@@ -53,6 +53,8 @@ pub(crate) struct MirrorLeadership {
     pub(crate) changed_at_ms: i64,
     /// The failure from which the log recovers before this epoch begins, and its recovery offset.
     pub(crate) recovery: Option<(MirrorFailureCause, Offset)>,
+    /// Whether the topic's own retention applies instead of the log start offsets of the source.
+    pub(crate) has_own_retention: bool,
     /// Whether the reset of the producers has yet to be written.
     pub(crate) lacks_reset: bool,
     /// The transactions that this broker has aborted with the reset.
@@ -63,11 +65,12 @@ pub(crate) struct MirrorLeadership {
 
 impl MirrorLeadership {
     pub(crate) fn of(mirrors: &Mirrors, (topic, index): PartitionKey, epoch: LeaderEpoch) -> Option<Box<Self>> {
-        let MirrorTopic { base_epoch, changed_at_ms, .. } = *mirrors.topic(topic)?;
+        let MirrorTopic { base_epoch, changed_at_ms, has_own_retention, .. } = *mirrors.topic(topic)?;
         let failure = mirrors.last_failure(topic, index).filter(|failure| failure.recovery_epoch == Some(epoch));
         Some(Box::new(Self {
             base_epoch,
             changed_at_ms,
+            has_own_retention,
             recovery: failure.map(|it| (it.cause, it.recovery_offset)),
             ..Self::default()
         }))

@@ -104,10 +104,13 @@ impl Partition {
         lacks_replicas.then_some("Too few replicas are in sync.")
     }
 
-    /// The lowest offset to which a mirror can be truncated. Earlier records are remote, or have replaced others.
+    /// The lowest offset to which a mirror can be truncated. Earlier records are gone, or have replaced others.
     #[must_use]
     pub fn truncation_limit(&self) -> Offset {
-        self.reader().local_log_start_offset().max(self.reader().cleaned_end())
+        let reader = self.reader();
+        let is_tiered = self.config().remote_storage_enable && reader.was_tiered();
+        let start = if is_tiered { reader.log_start_offset() } else { reader.local_log_start_offset() };
+        start.max(reader.cleaned_end())
     }
 
     /// The end of the log when the [`Self::mirror_epoch`] began.
@@ -176,6 +179,23 @@ impl Partition {
         self.as_mirror(at, |log| Ok(log.remove(Removal::BehindSource { start })?))
     }
 
+    /// Keeps all records, and continues at `end`, which lies beyond them. See [`PartitionLog::placeholders`], which
+    /// have `epoch`, or else that of the last record. Returns the new end, or `None` if that is impossible. Blocks.
+    ///
+    /// # Errors
+    /// See [`MirrorError`].
+    pub fn pass_mirrored(
+        &self,
+        at: MirrorPosition,
+        end: Offset,
+        epoch: Option<LeaderEpoch>,
+        aborts: bool,
+    ) -> Result<Option<Offset>, MirrorError> {
+        let epoch = epoch.max(self.reader().leader_epoch_at(at.end.plus(-1))).unwrap_or(LeaderEpoch(0));
+        let batches = self.lock_log().placeholders(end, epoch, aborts, self.environment.clock.now_ms());
+        batches.map(|batches| self.append_mirrored(at, &batches, end)).transpose()
+    }
+
     /// Adopts the log start offset of the source as far as records are committed, unless `epoch` has ended. Blocks.
     pub fn raise_mirrored_start(&self, epoch: LeaderEpoch, start: Offset) {
         // An error has taken the partition offline.
@@ -231,7 +251,10 @@ impl Partition {
     pub(crate) fn begin_mirror_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
         let epoch = state.leader_epoch();
         let Some(mirror) = &mut state.mirror else { return };
-        if let Some((cause, offset)) = mirror.recovery.take().filter(|_| self.restoring_epoch().is_none()) {
+        let is_compacted = self.config().cleanup_policy.compact;
+        let recovery = mirror.recovery.take().filter(|_| self.restoring_epoch().is_none());
+        if let Some((cause, offset)) = recovery.filter(|it| !it.0.keeps_records(mirror.has_own_retention, is_compacted))
+        {
             // The high watermark may go back, which ends all that has relied on it.
             self.resign();
             self.recover_mirror(log, cause, offset);
@@ -247,25 +270,22 @@ impl Partition {
         }
     }
 
-    /// Whether the log still has producers of the source, although the topic is no longer mirrored.
-    fn lacks_reset(&self, log: &PartitionLog, source: RecordSource, mirror: &MirrorLeadership) -> bool {
+    /// Whether the log still has producers of the source, although the topic is no longer mirrored. Without any, it
+    /// gets no reset, because some applications wait for the record before the end offset.
+    fn lacks_reset(&self, log: &mut PartitionLog, source: RecordSource, mirror: &MirrorLeadership) -> bool {
         let reader = self.reader();
         let end = reader.log_end_offset();
         let last_epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
         let has_own_records = last_epoch.is_some_and(|epoch| epoch >= mirror.base_epoch);
         match source {
             RecordSource::Mirror => false,
-            RecordSource::Reset => {
-                let was_never_written = end == Offset(0);
-                // An earlier leader may have replicated only the markers.
-                let is_reset = has_own_records && log.producers().is_empty();
-                !was_never_written && !is_reset
-            }
-            // An unclean leader may have missed the stop, or have only some of its markers.
-            RecordSource::Producers | RecordSource::Markers if has_own_records => {
-                self.copied_end(mirror.base_epoch).is_some_and(|end| log.knows_producer_before(end))
-            }
-            RecordSource::Producers | RecordSource::Markers if last_epoch.is_some() => true,
+            RecordSource::Reset => log.knows_producers(),
+            // An unclean leader may have missed the stop, or have only some of its markers. Any other one may know
+            // producers that had expired on the leader of the stop.
+            RecordSource::Producers | RecordSource::Markers if has_own_records => self
+                .copied_end(mirror.base_epoch)
+                .is_some_and(|end| log.knows_producer_before(end) && !log.forget_producers_before(end)),
+            RecordSource::Producers | RecordSource::Markers if last_epoch.is_some() => log.knows_producers(),
             // A log without records may know only the times of producers.
             RecordSource::Producers | RecordSource::Markers => {
                 let last_write_ms = log.producers().iter().map(|producer| producer.last_timestamp).max();

@@ -59,10 +59,14 @@ impl Partition {
     /// See [`PartitionLog::state_before`]. Blocks.
     ///
     /// # Errors
-    /// If this broker does not lead in `epoch`, or the disk's error.
+    /// If this broker does not lead in `epoch` or does not know that state yet, or the disk's error.
     pub fn state_for_follower(&self, epoch: LeaderEpoch, offset: Offset) -> Result<LogState, PartitionError> {
         let log = self.lock_log();
         self.check_leadership(Some(epoch))?;
+        if self.reader().lacks_first_snapshot() {
+            // The follower asks again, and would otherwise keep a wrong state for good.
+            return Err(PartitionError::NotLeader);
+        }
         let state = log.state_before(offset.min(self.high_watermark()));
         state.map_err(|source| self.read_error(ReadError::Storage { path: self.reader().active_file(), source }))
     }

@@ -84,6 +84,12 @@ impl<'a> Remover<'a> {
                     tracing::info!(%topic_partition, %end, "the leader's log ends before this one begins; copying all of it");
                 }
             }
+            Removal::MirrorTruncation { end } if end < reader.local_log_start_offset() => {
+                // The leader's next claim sets the later remote records aside.
+                self.truncate(log, reader.local_log_start_offset())?;
+                log.restart_among_remote(end, self.now_ms).map_err(halfway)?;
+                self.partition.flushes.on_truncated(Offset(0));
+            }
             Removal::MirrorTruncation { end } => self.truncate(log, end)?,
             Removal::MirrorRestart { start } => {
                 self.truncate(log, reader.local_log_start_offset())?;

@@ -208,7 +208,8 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         Removal::MirrorTruncation { end } => {
             // The high watermark goes back, so the former leadership must have ended.
             still(*standing == Standing::Idle)?;
-            require(end >= offsets.local_log_start, end, "the records there are not on this disk")?;
+            let is_remote = replica.was_tiered && config.remote_storage_enable && end >= offsets.log_start;
+            require(end >= offsets.local_log_start || is_remote, end, "the records there are not on this disk")?;
             require(end >= replica.cleaned_end, end, "the records there have replaced earlier ones")?;
             Ok(Disposal::SetAside(TruncationCause::Divergence))
         }

@@ -7,14 +7,17 @@ use dohle_client::Admin;
 use dohle_client::admin::mirrors::{CheckPurpose, MirrorCheck, MirrorSettings, MirrorSeverity};
 use dohle_client::admin::{Execution, UpgradeType, counted, only};
 use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
+use tokio::time::timeout;
 
 use super::description::{HIDDEN_TOPICS, show_findings};
 use super::options::Definition;
-use super::{Wait, find, or_unknown, plain, say, settings};
+use super::{Wait, find, or_unknown, plain, say, settings, tell};
 use crate::tool::{Ended, Failure};
 
 /// How long `create` waits for the first topics.
 const CREATION_MAX: Duration = Duration::from_secs(60);
+/// How long the check may hold up another verb.
+const ADVICE_MAX: Duration = Duration::from_secs(20);
 
 pub(super) async fn check(admin: &Admin, definition: &Definition) -> Ended {
     let name = &definition.mirror;
@@ -80,6 +83,19 @@ pub(super) async fn pass_check(
         Some(id) if !has_error => Ok((id, check)),
         _ => Err(Failure::text("The check has found errors. Nothing was changed.")),
     }
+}
+
+/// Runs the check of an existing mirror, and prints its findings to standard error. None of them ends the command.
+pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings) {
+    let reason = match timeout(ADVICE_MAX, admin.check_mirror(name, settings, CheckPurpose::Mirroring)).await {
+        Ok(Ok(check)) => {
+            return check.findings.iter().for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
+        }
+        Ok(Err(error)) if error.is_authorization_failure() => "It needs Alter on the cluster.".to_owned(),
+        Ok(Err(error)) => error.message(),
+        Err(_) => "The source has not answered in time.".to_owned(),
+    };
+    tell(format!("warning: `dohle mirror check` cannot tell what stays behind. {reason}"));
 }
 
 /// Brings `dohle.version` to the level of mirrors, unless it is there.

@@ -40,7 +40,7 @@ Example:
 
 const RECOVER_HELP: &str = "\
 Examples:
-  dohle mirror recover --mirror main                                           show what would be given up
+  dohle mirror recover --mirror main --dry-run                                 show what would be given up
   dohle mirror recover --mirror main --topics orders --partition 3 --truncate  give it up in one partition";
 
 const STOP_HELP: &str = "\
@@ -49,10 +49,12 @@ changes nothing if its time ends before. A stopped topic cannot be resumed.
 
 Examples:
   dohle mirror stop --mirror main --topics 'orders.*'   cut some topics over
+  dohle mirror stop --mirror main --dry-run             show what would stay behind
   dohle mirror stop --mirror main --force               the source is lost: make do with what is copied";
 
 const REVERSE_HELP: &str = "\
 Run it against the former source. Both clusters must be Dohle, and the topics must be stopped in the other one.
+The topics keep their older records and their retention. The command first prints what they would give up.
 
 Example:
   dohle mirror reverse --bootstrap-server old-1:9092 --mirror back --source new-1:9092";
@@ -159,10 +161,16 @@ pub(super) struct ReverseOptions {
     #[command(flatten)]
     pub(super) definition: Definition,
 
-    /// Delete the records that the other cluster never got; without this, such records are only counted
+    /// Give up what the plan names; without this, a plan with a loss changes nothing
     #[arg(long)]
     pub(super) truncate: bool,
+    /// Only print the plan
+    #[arg(long)]
+    pub(super) dry_run: bool,
 
+    /// Take the other cluster's retention, and delete the older records that it has deleted
+    #[arg(long)]
+    pub(super) follow_retention: bool,
     /// Go on although this cluster grants rights on the topics that the other one does not
     #[arg(long)]
     pub(super) keep_grants: bool,
@@ -225,9 +233,12 @@ pub(super) struct RecoverOptions {
     #[arg(long, value_name = "INDEX", requires = "topics", value_delimiter = ',')]
     pub(super) partition: Vec<i32>,
 
-    /// Do delete the records; without this, they are only shown
+    /// Give up what the plan names; without this, nothing is changed
     #[arg(long)]
     pub(super) truncate: bool,
+    /// Only print the plan
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -239,6 +250,15 @@ pub(super) struct StopOptions {
     #[arg(long)]
     pub(super) force: bool,
 
+    /// Only print what would stay behind, or with --force what was last known to be missing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Groups that have moved first, and keep what they have committed here
+    #[arg(long, value_name = "PATTERNS", value_parser = group_patterns, conflicts_with = "force")]
+    pub(super) keep_offsets: Option<String>,
+    /// Groups that have only been tried here, and go back to the offsets of the source
+    #[arg(long, value_name = "PATTERNS", value_parser = group_patterns, conflicts_with = "force")]
+    pub(super) copy_offsets: Option<String>,
     /// How long no record may have arrived at the source
     #[arg(long, value_name = "SECONDS", default_value_t = 5, conflicts_with = "force")]
     pub(super) quiet_time: u16,
@@ -257,4 +277,8 @@ pub(super) struct SourceTopics {
 
 fn patterns(list: &str) -> Result<NamePatterns, String> {
     Some(NamePatterns::parse(list)?).filter(|it| !it.is_empty()).ok_or_else(|| "it names no topic".to_owned())
+}
+
+fn group_patterns(list: &str) -> Result<String, String> {
+    if NamePatterns::parse(list)?.is_empty() { Err("it names no group".to_owned()) } else { Ok(list.to_owned()) }
 }

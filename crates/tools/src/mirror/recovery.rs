@@ -1,21 +1,20 @@
-//! The verbs that give up records: `recover` and `reverse`. Without `--truncate`, they only say which.
+//! The verb `recover`, and what its plan has in common with that of `reverse`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use dohle_client::Admin;
-use dohle_client::admin::mirrors::{
-    CheckPurpose, MirrorFailureCause, MirrorOperation, PartitionFailure, ReversibleTopic, TopicSelection,
-};
-use dohle_client::admin::{Execution, OffsetSpec, counted};
+use dohle_client::admin::mirrors::{MirrorDescription, MirrorFailureCause, PartitionFailure};
+use dohle_client::admin::{OffsetSpec, Offsets};
 
-use super::creation::{pass_check, raise_version};
 use super::description::show_table;
-use super::options::{RecoverOptions, ReverseOptions};
-use super::{find, report, say, settings, tell};
+use super::options::RecoverOptions;
+use super::{report, say, tell};
 use crate::tool::{Ended, Failure};
 
-const UNCONFIRMED: &str = "Nothing was changed. Save the records that you need, and add --truncate to give them up.";
+pub(super) const UNCONFIRMED: &str =
+    "Nothing was changed. Save the records that you need, and add --truncate to give them up.";
+pub(super) const DRY_RUN: &str = "Nothing was changed, because of --dry-run.";
 
 pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     let mirror = options.selection.describe(admin).await?;
@@ -24,91 +23,96 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     }
     let failures = mirror.failures().filter(|it| options.partition.is_empty() || options.partition.contains(&it.1));
     let (recoverable, others): (Vec<_>, Vec<_>) =
-        failures.partition(|(.., failure)| failure.cause.is_some_and(MirrorFailureCause::is_recoverable));
+        failures.partition(|(topic, index, failure)| is_recoverable(&mirror, topic, *index, failure));
     for (topic, index, failure) in &others {
         tell(format!("{topic}-{index} cannot be recovered. {} {}", failure.message, failure.remedy()));
     }
     let mut status = ExitCode::SUCCESS;
     if !recoverable.is_empty() {
-        show_losses(admin, &recoverable).await?;
-        if !options.truncate {
+        // Partitions that fail meanwhile, or fail anew, were not shown, and so are not meant.
+        let offsets = show_plan(admin, &recoverable).await?;
+        if options.dry_run {
+            say(DRY_RUN)?;
+        } else if options.truncate {
+            status = report(&admin.recover_mirror(&mirror.name, &offsets).await?, "Recovering")?;
+        } else {
             return Err(Failure::text(UNCONFIRMED));
         }
-        // Partitions that fail meanwhile were not shown, and so are not meant.
-        let mut topics = TopicSelection::new();
-        for (topic, index, _) in recoverable {
-            topics.entry(topic.to_owned()).or_default().get_or_insert_default().push(index);
-        }
-        status =
-            report(&admin.change_mirror(&mirror.name, MirrorOperation::Recover, Some(&topics)).await?, "Recovering")?;
     } else if others.is_empty() {
         say("No partition has failed.")?;
     }
     Ok(if others.is_empty() { status } else { ExitCode::FAILURE })
 }
 
-async fn show_losses(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -> Result<(), Failure> {
+/// A recovery that neither removes nor skips anything would only fail again.
+fn is_recoverable(mirror: &MirrorDescription, topic: &str, index: i32, failure: &PartitionFailure) -> bool {
+    let skips = failure.recovery_offset > mirror.topics[topic].partitions[&index].mirrored_end;
+    failure.cause.is_some_and(MirrorFailureCause::is_recoverable) && (skips || !failure.keeps_records)
+}
+
+/// Returns the offsets at which the partitions would continue.
+async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -> Result<Offsets, Failure> {
     let partitions: BTreeSet<_> = failures.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
     let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
-    let rows = failures.iter().map(|(topic, index, failure)| {
+    let (mut rows, mut offsets, mut cuts) = (Vec::new(), Offsets::new(), Offsets::new());
+    for (topic, index, failure) in failures {
         let partition = ((*topic).to_owned(), *index);
         let (start, end, next) = (starts[&partition], ends[&partition], failure.recovery_offset.unwrap_or(0));
-        let first = if failure.cause == Some(MirrorFailureCause::Diverged) { next.max(start) } else { start };
-        [
-            format!("{topic}-{index}"),
-            failure.cause_name().to_owned(),
-            span(first, end),
-            span(end, next),
-            next.to_string(),
-        ]
-    });
-    Ok(show_table(["PARTITION", "CAUSE", "DELETED-OFFSETS", "SKIPPED-OFFSETS", "CONTINUES-AT"], rows)?)
+        let first = match failure.cause {
+            _ if failure.keeps_records => end,
+            Some(MirrorFailureCause::Diverged) => next.max(start),
+            _ => start,
+        };
+        let cause = failure.cause_name().to_owned();
+        rows.push([format!("{topic}-{index}"), cause, span(first, end), span(end, next), next.to_string()]);
+        cuts.extend((next < end).then(|| (partition.clone(), next)));
+        offsets.insert(partition, next);
+    }
+    show_table(["PARTITION", "CAUSE", "DELETED-OFFSETS", "SKIPPED-OFFSETS", "CONTINUES-AT"], rows)?;
+    for (topic, index, failure) in failures {
+        let aborts = failure.keeps_records && failure.cause == Some(MirrorFailureCause::Overtaken);
+        let consequence = if aborts { " Transactions that are open at the gap will be aborted." } else { "" };
+        say(format!("{topic}-{index}: {}{consequence}", failure.message))?;
+    }
+    show_moved_groups(admin, &cuts).await?;
+    Ok(offsets)
 }
 
-fn span(start: i64, end: i64) -> String {
+pub(super) fn span(start: i64, end: i64) -> String {
     if start < end { format!("{start} to {}", end - 1) } else { "none".to_owned() }
 }
 
-pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
-    let ReverseOptions { definition, truncate, keep_grants } = options;
-    let name = &definition.mirror;
-    let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
-    let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
-    let topics = &check.reversible_topics;
-    if topics.is_empty() {
-        return Err(Failure::text("The other cluster has no stopped copy of a selected topic that is writable here."));
+/// Shows the groups whose offsets lie beyond the `cuts`, and so move back to these.
+pub(super) async fn show_moved_groups(admin: &Admin, cuts: &Offsets) -> Result<(), Failure> {
+    if cuts.is_empty() {
+        return Ok(());
     }
-    if check.own_grant_count > 0 && !keep_grants {
-        return Err(Failure::text(format!(
-            "Nothing was changed, because {} here may have been revoked in the other cluster. Remove what was revoked \
-             with kafka-acls, and add --keep-grants for the rest.",
-            counted(check.own_grant_count, "ACL")
-        )));
+    let listed = match admin.list_groups(&[], &[]).await {
+        Ok(listed) => listed,
+        Err(error) => return Ok(say(format!("It is unknown which groups move back. {}", error.message()))?),
+    };
+    let (shares, others): (Vec<_>, Vec<_>) =
+        listed.into_iter().partition(|group| group.group_type.eq_ignore_ascii_case("share"));
+    let [shares, others] = [shares, others].map(|groups| Vec::from_iter(groups.into_iter().map(|it| it.group_id)));
+    let mut positions = Vec::new();
+    for (id, offsets) in admin.list_consumer_group_offsets(&others).await {
+        positions.push((id, offsets.map(|all| Offsets::from_iter(all.into_iter().map(|(key, it)| (key, it.offset))))));
     }
-    let uncopied = count_uncopied(admin, topics).await?;
-    if !uncopied.is_empty() {
-        show_table(
-            ["TOPIC", "RECORDS-ONLY-HERE"],
-            uncopied.into_iter().map(|(topic, count)| [topic, count.to_string()]),
-        )?;
-        say("They begin at the MIRRORED-END that `dohle mirror describe --partitions` shows for the other cluster.")?;
-        if !truncate {
-            return Err(Failure::text(UNCONFIRMED));
+    for (id, offsets) in admin.list_share_group_offsets(&shares).await {
+        let starts = offsets.map(|all| all.into_iter().filter_map(|(key, it)| Some((key, it.ok()??.start_offset))));
+        positions.push((id, starts.map(Offsets::from_iter)));
+    }
+    let mut rows = Vec::new();
+    for (id, offsets) in positions {
+        let Ok(offsets) = offsets else {
+            rows.push([id, "unknown".to_owned(), "unknown".to_owned(), "unknown".to_owned()]);
+            continue;
+        };
+        for (partition @ (topic, index), offset) in &offsets {
+            let cut = cuts.get(partition).filter(|cut| *cut < offset);
+            rows.extend(cut.map(|cut| [id.clone(), format!("{topic}-{index}"), offset.to_string(), cut.to_string()]));
         }
     }
-    raise_version(admin, Execution::Apply).await?;
-    let results = admin.reverse_mirror(name, &source_id, &settings, topics, *truncate).await?;
-    report(&results, &format!("These topics now belong to the mirror {name}, and are read-only"))
-}
-
-/// The topics that end beyond what the other cluster has copied, each with the number of these offsets.
-async fn count_uncopied(admin: &Admin, topics: &[ReversibleTopic]) -> Result<BTreeMap<String, i64>, Failure> {
-    let mut counts: BTreeMap<_, _> = topics.iter().map(|it| (it.name.clone(), -it.mirrored_end_sum.max(0))).collect();
-    let partitions = admin.list_replicas(&Vec::from_iter(counts.keys().cloned())).await?.into_keys().collect();
-    for ((topic, _), end) in admin.list_all_offsets(&partitions, OffsetSpec::Latest).await? {
-        counts.entry(topic).and_modify(|count| *count = count.saturating_add(end));
-    }
-    counts.retain(|_, count| *count > 0);
-    Ok(counts)
+    Ok(show_table(["GROUP", "PARTITION", "OFFSET", "MOVES-BACK-TO"], rows)?)
 }

@@ -10,6 +10,7 @@ use dohle_client::admin::mirrors::{MirrorDescription, MirrorSettings};
 use dohle_config::MirrorConfig;
 use dohle_model::TopicName;
 
+use super::creation::advise;
 use super::options::{AlterOptions, Definition};
 use super::{named, plain, require, say, tell};
 use crate::files::repeated;
@@ -83,5 +84,6 @@ pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_confi
     let changes = given.into_iter().map(|(name, value)| (name, Some(value))).chain(deletions).collect();
     admin.alter_mirror_settings(name, &changes).await?;
     say(format!("Changed in the mirror {name}: {}", named(changes.keys())))?;
+    advise(admin, name, &settings).await;
     Ok(ExitCode::SUCCESS)
 }

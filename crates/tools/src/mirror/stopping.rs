@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::counted;
-use dohle_client::admin::mirrors::{CutOver, MirrorDescription, MirrorOperation, MirrorState, MirroredTopic};
+use dohle_client::admin::mirrors::{
+    CutOver, CutOverOptions, MirrorDescription, MirrorOperation, MirrorState, MirroredTopic,
+};
 use tokio::time::Instant;
 
+use super::creation::advise;
 use super::description::show_table;
 use super::options::{Selection, StopOptions};
 use super::{Wait, ago, named, or_unknown, report, require, say, tell};
@@ -17,6 +20,7 @@ use crate::tool::{Ended, Failure};
 
 /// The time of the first attempt, besides the quiet time. Obstacles are only known once an attempt has ended.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(10);
+const PRODUCERS_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     let (selection, timeout) = (&options.selection, Duration::from_secs(options.timeout.into()));
@@ -25,7 +29,17 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     let mut status = ExitCode::SUCCESS;
     if !keep_running_topics(selection, &mut before) {
         say("The stop had begun before this command.")?;
+    } else if options.dry_run {
+        if options.force {
+            show_possible_loss(&before)?;
+        } else {
+            show_leftovers(admin, &before).await;
+        }
+        show_resets(admin, &before).await;
+        say("Nothing was changed.")?;
+        return Ok(status);
     } else if options.force {
+        show_resets(admin, &before).await;
         let topics = selection.requested(&before.topics);
         let mut refused = admin.change_mirror(&before.name, MirrorOperation::ForceStop, topics.as_ref()).await?;
         awaited.extend(refused.keys().cloned());
@@ -35,6 +49,8 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         // Leaders forget this when they change, so it must not wait for the end of the stop.
         show_possible_loss(&before)?;
     } else {
+        show_leftovers(admin, &before).await;
+        show_resets(admin, &before).await;
         awaited.extend(cut_over(admin, options, Wait::new(timeout)).await?);
     }
     let after = wait_until_stopped(admin, &before.name, &awaited, Wait::new(timeout)).await?;
@@ -61,6 +77,35 @@ fn keep_running_topics(selection: &Selection, mirror: &mut MirrorDescription) ->
     !mirror.topics.is_empty() || (selection.topics.is_none() && mirror.state != Some(MirrorState::Stopped))
 }
 
+async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) {
+    if mirror.settings.is_empty() {
+        return tell(
+            "warning: `dohle mirror check` cannot tell what stays behind. It needs DescribeConfigs on the cluster.",
+        );
+    }
+    advise(admin, &mirror.name, &mirror.settings).await;
+}
+
+/// Names the topics that get a control record. A partition that does not answer at once must not delay a failover.
+async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
+    let led = mirror.partitions().filter(|(.., partition)| partition.leader_epoch.is_some());
+    let led: BTreeSet<_> = led.map(|(topic, index, _)| (topic.to_owned(), index)).collect();
+    let described =
+        tokio::time::timeout(PRODUCERS_TIME_MAX, admin.describe_producers(&led, None)).await.unwrap_or_default();
+    let has_none = |topic: &str, index| {
+        described.get(&(topic.to_owned(), index)).is_some_and(|producers| producers.as_ref().is_ok_and(Vec::is_empty))
+    };
+    let topics = mirror.partitions().filter(|(topic, index, _)| !has_none(topic, *index)).map(|(topic, ..)| topic);
+    let topics: BTreeSet<_> = topics.collect();
+    if !topics.is_empty() {
+        tell(format!(
+            "note: These topics may end with a control record after the stop, because they have idempotent producers: {}. \
+             A reader that waits for the last offset needs one more record there.",
+            named(topics)
+        ));
+    }
+}
+
 /// Makes attempts until the stop has begun. Returns the topics that the coordinator has named.
 async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Result<Vec<String>, Failure> {
     let shortest = ATTEMPT_TIME_MIN + Duration::from_secs(options.quiet_time.into());
@@ -72,7 +117,12 @@ async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Resul
                 say("The stop has begun, by an attempt whose answer was lost, or by another command.")?;
                 return Ok(Vec::new());
             }
-            Ok(Some(CutOver::Stopping(topics))) => {
+            Ok(Some(CutOver::Undecided(obstacles))) => {
+                obstacles.iter().for_each(|obstacle| tell(format!("error: {obstacle}")));
+                return Err(Failure::text(format!("The cut-over needs your choice for these groups. {result}")));
+            }
+            Ok(Some(CutOver::Stopping(topics, warnings))) => {
+                warnings.iter().for_each(|warning| tell(format!("warning: {warning}")));
                 say(format!("All records and offsets of {} are copied.", counted(topics.len(), "topic")))?;
                 return Ok(topics);
             }
@@ -99,8 +149,14 @@ async fn attempt(admin: &Admin, options: &StopOptions, time: Duration) -> Result
         return Ok(None);
     }
     let topics = options.selection.requested(&mirror.topics).map(|topics| Vec::from_iter(topics.into_keys()));
-    let quiet = Duration::from_secs(options.quiet_time.into());
-    Ok(Some(admin.cut_over_mirror(&mirror, topics.as_deref(), quiet, time).await?))
+    let cut_over = CutOverOptions {
+        topics: topics.as_deref(),
+        quiet: Duration::from_secs(options.quiet_time.into()),
+        timeout: time,
+        kept_groups: options.keep_offsets.as_deref().unwrap_or_default(),
+        copied_groups: options.copy_offsets.as_deref().unwrap_or_default(),
+    };
+    Ok(Some(admin.cut_over_mirror(&mirror, cut_over).await?))
 }
 
 /// Returns the mirror with these topics.
@@ -152,6 +208,9 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
         say(format!("warning: {topic}-{index} had failed before. {}", failure.message))?;
     }
     say(format!("Offsets last copied: {}. Groups repeat what they have read since.", ago(mirror.offsets_age)))?;
+    for remark in mirror.remarks.iter().filter(|remark| remark.group.is_some()) {
+        say(format!("warning: {}", remark.message))?;
+    }
     let is_left_out = |topic: &MirroredTopic| {
         topic.state == Some(MirrorState::Paused) || topic.partitions.values().any(|it| it.failure.is_some())
     };

@@ -15,6 +15,7 @@ use dohle_config::MirrorConfig;
 use dohle_model::readable::size;
 use tokio::time::timeout;
 
+use super::creation::advise;
 use super::options::VerifyOptions;
 use super::settings::{self, SERVERS};
 use super::{CLIENT_ID, REPORT_EVERY, plain, say, tell};
@@ -27,6 +28,7 @@ pub(super) async fn verify(admin: &Admin, options: &VerifyOptions) -> Ended {
     let mirror = &options.selection.describe(admin).await?;
     let config = &settings::validate(&settings::stored(mirror)?)?;
     let source = connect(options, mirror, config)?;
+    advise(admin, &mirror.name, &mirror.settings).await;
     let includes_topic = &|topic: &str| options.selection.includes(topic);
     let scope =
         VerificationScope { mirror, config, includes_topic, timeout: Duration::from_secs(options.timeout.into()) };

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
 use dohle_protocol::messages::describe_mirrors_response::DescribedTopic;
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 use futures_util::FutureExt;
@@ -119,8 +120,10 @@ async fn recover_if_overtaken(mirror: &Site<'_>) {
     let topics = mirror.describe().await.topics;
     let failures = topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (&topic.name, it.failure_cause)));
     let failures: Vec<_> = failures.filter(|(_, cause)| *cause != 0).collect();
-    let is_expected =
-        |(topic, cause): &(&String, _)| *topic == ARCHIVE && *cause == MirrorFailureCause::Overtaken.code();
+    // A reversal does not wait until the archive has been compared.
+    let causes = [MirrorFailureCause::Overtaken.code(), MirrorFailureCause::Diverged.code()];
+    let causes = &causes[..if topics.iter().any(|it| it.name == ARCHIVE && !it.has_caught_up) { 2 } else { 1 }];
+    let is_expected = |(topic, cause): &(&String, _)| *topic == ARCHIVE && causes.contains(cause);
     assert!(failures.iter().all(is_expected), "the mirror has failed: {topics:?}");
     if !failures.is_empty() {
         mirror.count("recoveries of an overtaken mirror", mirror.try_to(MirrorOperation::Recover).await.is_ok());
@@ -202,14 +205,15 @@ async fn move_in_early(source: &Site<'_>, mirror: &Site<'_>, application: &Appli
 /// Checks what a stopped partition has on both sides of the end of its copies, and returns that offset.
 async fn check_stop(source: &Site<'_>, mirror: &Site<'_>, partition: Partition, is_planned: bool) -> i64 {
     let stop = mirror.stop_offset(partition).await;
-    // An empty log gets no reset, and retention may have taken it.
-    let has_reset =
-        |log: &Log| stop <= log.start || log.entries.range(stop..).any(|(_, entry)| entry.content == Content::Reset);
-    let mut copies = wait_for(async || mirror.read(partition).await, has_reset).await;
+    let has_producers = |log: &Log| log.entries.range(..stop).any(|(_, entry)| entry.producer.0 >= 0);
+    // A log without producers gets no reset, and retention may have taken it.
+    let has_reset = |log: &Log| log.entries.range(stop..).any(|(_, entry)| entry.content == Content::Reset);
+    let is_complete = |log: &Log| log.end >= stop && (!has_producers(log) || has_reset(log));
+    let mut copies = wait_for(async || mirror.read(partition).await, is_complete).await;
     let own = copies.entries.split_off(&stop);
     mirror.count("transactions aborted by a stop", own.values().filter(|it| it.content == Content::Abort).count());
     let first = own.values().map(|entry| &entry.content).find(|it| is_planned || **it != Content::Abort);
-    assert!(stop <= copies.start || first == Some(&Content::Reset), "4: {partition:?} has {first:?} at {stop}");
+    assert!(!has_producers(&copies) || first == Some(&Content::Reset), "4: {partition:?} has {first:?} at {stop}");
 
     source.check_log(partition).await;
     source.model(partition, |model| {
@@ -224,6 +228,28 @@ async fn check_stop(source: &Site<'_>, mirror: &Site<'_>, partition: Partition, 
     stop
 }
 
+/// Recovers the partitions that have diverged, and checks that they give up nothing which the plan has not named.
+async fn recover_by_plan(former: &Site<'_>, plan: &[ReversibleTopic]) -> Vec<DescribedTopic> {
+    let topics = former.describe().await.topics;
+    for (topic, failed) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it))) {
+        let planned = plan.iter().find(|it| it.name == topic.name).unwrap();
+        let other = planned.partitions.iter().find(|it| it.partition_index == failed.partition_index).unwrap();
+        if failed.failure_cause == MirrorFailureCause::Diverged.code() {
+            // Retention moves the start of the others meanwhile, which the command would refuse.
+            let is_fixed =
+                topic.name == INPUT.0 && !planned.is_compacted && other.mirrored_end > other.log_start_offset;
+            let offset = failed.recovery_offset;
+            assert!(
+                offset == other.mirrored_end || (offset == 0 && !is_fixed),
+                "6: {failed:?} exceeds the plan {other:?}"
+            );
+            let recovery = former.try_to_recover_at(&topic.name, failed.partition_index, offset).await;
+            former.count("truncations by the plan of a reversal", recovery.is_ok());
+        }
+    }
+    topics
+}
+
 /// The producers of the former source are still at work, unless it was made read-only.
 pub(super) async fn reverse(stage: &Stage<'_>) {
     let (source, former) = (stage.home(), stage.opposite());
@@ -234,13 +260,16 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
     let stragglers = stage.has_application(former).then_some(&stragglers);
     let reversal = async {
         former.pause(2500).await;
-        former.reverse(source, topics(stage).len(), true).await;
+        // The models of both clusters are one from here on, so they must have the same records.
+        let plan = former.reverse_with(source, topics(stage).len(), false, true).await;
         is_reversed.set(true);
+        plan
     };
     let events = async {
-        join!(join_all(stragglers.map(Application::produce)), reversal);
+        let (_, plan) = join!(join_all(stragglers.map(Application::produce)), reversal);
         // The archive may be overtaken.
-        former.wait_for_topics(|topic: &DescribedTopic| topic.has_caught_up || topic.name == ARCHIVE).await;
+        let is_settled = |topic: &DescribedTopic| topic.has_caught_up || topic.name == ARCHIVE;
+        wait_for(async || recover_by_plan(former, &plan).await, |topics| topics.iter().all(is_settled)).await;
         former.wait_for_offsets().await;
         former.count("reversals", 1);
         for partition in mirrored(stage) {

@@ -72,15 +72,14 @@ fn groups_move_back_to_the_cut_although_their_coordinator_was_down() {
         west.wait_for_copy(east, EVENTS).await;
         west.fail_over().await;
         west.start(3).await;
-        // The reset follows the four records.
         assert_eq!(west.offset("readers", EVENTS).await, 1);
-        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(4));
+        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(3));
 
         move_groups_to(3).await;
         west.kill(3);
         west.start(3).await;
         assert_eq!(west.offset("readers", EVENTS).await, 3);
-        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(2));
+        assert_eq!(wait_for(share_lag, Option::is_some).await, Some(1));
     });
 }
 

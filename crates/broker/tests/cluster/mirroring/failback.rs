@@ -5,6 +5,7 @@ use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 use super::{EVENTS, TOPIC, mirror};
 use crate::site::operator::UNCLEAN;
 use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
+use crate::transactional::Versions;
 
 async fn split(east: &Site<'_>, west: &Site<'_>) {
     mirror(east, west, &[], &["shared"]).await;
@@ -78,11 +79,50 @@ fn offset_among_the_truncated_records_does_not_skip_the_new_ones() {
         split(east, west).await;
         until(async || east.commit("readers", EVENTS, 4).await).await;
         east.commit("only-here", EVENTS, 4).await.unwrap();
-        until(async || west.commit("readers", EVENTS, 3).await).await;
+        until(async || west.commit("readers", EVENTS, 2).await).await;
         east.reverse(west, 1, true).await;
         west.make_read_only(&[TOPIC]).await;
         east.cut_over().await;
-        assert_eq!(east.offset("readers", EVENTS).await, 3);
+        assert_eq!(east.offset("readers", EVENTS).await, 2);
         assert_eq!(east.offset("only-here", EVENTS).await, 1);
+    });
+}
+
+#[test]
+fn former_source_keeps_its_older_records_and_its_retention() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[("retention.ms", "-1")], &["history", "shared"]).await;
+        west.fail_over().await;
+        west.configure(TOPIC, &[("retention.ms", "86400000")]).await;
+        west.write(EVENTS, &["new"]).await;
+        until(async || west.delete_records(EVENTS, 1).await).await;
+        let findings = east.check_mirror(west, &[], true).await.findings;
+        assert!(findings.iter().any(|it| it.message.contains("another retention")), "{findings:?}");
+        east.reverse(west, 1, false).await;
+        for _ in 0..4 {
+            east.wait_for_offsets().await;
+        }
+        assert_eq!(east.read(EVENTS).await.values(), ["history", "shared", "new"]);
+        east.configure(TOPIC, &[("retention.ms", "-1")]).await;
+    });
+}
+
+#[test]
+fn check_names_the_aborted_transaction_and_a_recovery_keeps_to_its_plan() {
+    simulate(6, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[], &["earlier"]).await;
+        let mut producer = east.transactional_producer("bank", Versions::NEWEST).await;
+        east.send_in_transaction(&mut producer, EVENTS, &["paid"]).await.unwrap();
+        west.wait_for_copy(east, EVENTS).await;
+        west.fail_over().await;
+        east.end_transaction(&mut producer, true).await.unwrap();
+        east.read_committed(EVENTS, 3).await;
+        let plan = east.reverse(west, 1, false).await.remove(0).partitions.remove(0);
+        assert_eq!((plan.mirrored_end, plan.aborted_from), (2, 1));
+        let message = east.wait_for_failure(MirrorFailureCause::Diverged).await.problem.unwrap();
+        assert!(message.contains("transactions from offset 1 on"), "{message}");
+        assert!(east.try_to_recover_at(TOPIC, 0, 3).await.is_err());
+        east.try_to_recover_at(TOPIC, 0, 2).await.unwrap();
+        east.wait_for_copy(west, EVENTS).await;
     });
 }

@@ -3,7 +3,9 @@
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
 use super::{EVENTS, TOPIC, catch_up, mirror, unnoticed};
+use crate::site::damage::Wound;
 use crate::site::{ONE, THREE, simulate, until, wait_for};
+use crate::transactional::Versions;
 
 #[test]
 fn first_copy_begins_within_a_batch_or_at_the_end_of_an_empty_log() {
@@ -70,4 +72,54 @@ fn copied_retention_applies_only_after_the_stop() {
         west.fail_over().await;
         wait_for(async || west.read(EVENTS).await, |log| log.start > 0).await;
     });
+}
+
+#[test]
+fn archive_continues_after_a_gap_with_its_records() {
+    // The source begins within a batch, or is empty.
+    for (start, expected) in [(5, &["old", "x", "y", "next"][..]), (6, &["old", "next"])] {
+        simulate(5, [ONE, THREE], async |east, west| {
+            east.create_topic(TOPIC, 1, &[]).await;
+            east.write(EVENTS, &["old"]).await;
+            let mut producer = east.transactional_producer("writer", Versions::NEWEST).await;
+            east.send_in_transaction(&mut producer, EVENTS, &["undecided"]).await.unwrap();
+            west.create_mirror(east, &[("mirror.topic.properties.exclude", "retention.ms")]).await;
+            west.wait_for_copy(east, EVENTS).await;
+            let overtake = async {
+                east.end_transaction(&mut producer, false).await.unwrap();
+                east.read_committed(EVENTS, 3).await;
+                east.write(EVENTS, &["missed"]).await;
+                east.send(EVENTS, None, &["x", "y"]).await.unwrap();
+                east.delete_records(EVENTS, start).await.unwrap();
+            };
+            unnoticed(east, west, true, overtake).await;
+            assert!(west.wait_for_failure(MirrorFailureCause::Overtaken).await.keeps_records);
+            west.try_to(MirrorOperation::Recover).await.unwrap();
+            wait_for(async || west.read(EVENTS).await.end, |end| *end == 6).await;
+            west.place(EVENTS, &[2, 3, 1]).await;
+            east.write(EVENTS, &["next"]).await;
+            assert_eq!(west.read_committed(EVENTS, 7).await, expected);
+        });
+    }
+}
+
+#[test]
+fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
+    // A byte of the records, and one of the offset.
+    for position in [65, 6] {
+        simulate(6, [ONE, THREE], async |east, west| {
+            east.create_topic(TOPIC, 1, &[]).await;
+            east.write(EVENTS, &["a"]).await;
+            catch_up(east, west).await;
+            let damage = async {
+                east.write(EVENTS, &["b", "c", "d"]).await;
+                east.wound_at(1, EVENTS, 2, Wound::Flip(position));
+            };
+            unnoticed(east, west, true, damage).await;
+            assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
+            west.wait_for_offsets().await;
+            west.try_to(MirrorOperation::Recover).await.unwrap();
+            wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
+        });
+    }
 }

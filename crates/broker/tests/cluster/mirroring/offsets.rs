@@ -1,6 +1,6 @@
 //! The offsets of groups follow the records, and never run ahead of them.
 
-use dohle_protocol::messages::DeleteGroupsRequest;
+use dohle_protocol::messages::{CutOverMirrorRequest, DeleteGroupsRequest};
 
 use super::{EVENTS, TOPIC, catch_up, mirror};
 use crate::finding::Role;
@@ -61,4 +61,65 @@ fn start_offset_of_a_share_group_follows() {
             wait_for(lag, |lag| *lag == Some(3 - offset)).await;
         }
     });
+}
+
+#[test]
+fn group_that_is_ahead_here_keeps_its_offset_until_the_operator_chooses() {
+    for (kept, copied, expected) in [(GROUP, "", 3), ("", GROUP, 1)] {
+        simulate(4, [ONE, ONE], async |east, west| {
+            mirror(east, west, &[], &["a", "b", "c"]).await;
+            until(async || east.commit(GROUP, EVENTS, 1).await).await;
+            wait_for(async || west.offset(GROUP, EVENTS).await, |copy| *copy == 1).await;
+            west.commit(GROUP, EVENTS, 3).await.unwrap();
+            west.kill(1);
+            west.start(1).await;
+            let refusal =
+                wait_for(async || west.try_to_cut_over().await, |it| it.as_ref().is_ok_and(|it| it.needs_choice));
+            assert!(refusal.await.unwrap().obstacles[0].contains(GROUP));
+            assert_eq!(west.offset(GROUP, EVENTS).await, 3);
+            let choice =
+                CutOverMirrorRequest { kept_groups: kept.into(), copied_groups: copied.into(), ..Default::default() };
+            assert_eq!(west.try_to_cut_over_with(choice).await.unwrap().stopping_topics, [TOPIC]);
+            assert_eq!(west.offset(GROUP, EVENTS).await, expected);
+        });
+    }
+}
+
+#[test]
+fn trial_reader_does_not_make_a_group_skip_that_goes_on_at_the_source() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[], &["a", "b", "c"]).await;
+        until(async || east.commit(GROUP, EVENTS, 1).await).await;
+        wait_for(async || west.offset(GROUP, EVENTS).await, |copy| *copy == 1).await;
+        west.commit(GROUP, EVENTS, 3).await.unwrap();
+        west.wait_for_offsets().await;
+        east.commit(GROUP, EVENTS, 2).await.unwrap();
+        west.cut_over().await;
+        assert_eq!(west.offset(GROUP, EVENTS).await, 2);
+    });
+}
+
+#[test]
+fn check_names_what_stays_behind() {
+    simulate(
+        6,
+        [ONE, Layout { properties: "default.replication.factor=3\noffsets.retention.minutes=60\n", ..THREE }],
+        async |east, west| {
+            for topic in [TOPIC, "__own"] {
+                east.create_topic(topic, 1, &[]).await;
+            }
+            until(async || east.commit(GROUP, EVENTS, 0).await).await;
+            let settings = [("groups.include", "reader"), ("topics.exclude", "__.*,private-*")];
+            let findings = west.check_mirror(east, &settings, false).await.findings;
+            for expected in [
+                "stay behind: readers.",
+                "stay behind: __own.",
+                "match no topic: private-*.",
+                "which is 3: events.",
+                "offsets.retention.minutes is 60 here",
+            ] {
+                assert!(findings.iter().any(|it| it.message.contains(expected)), "{expected}: {findings:#?}");
+            }
+        },
+    );
 }

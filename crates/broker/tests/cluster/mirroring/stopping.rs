@@ -1,6 +1,7 @@
 //! Who may write to a mirror, and when.
 
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::CutOverMirrorRequest;
 use dohle_protocol::mirrors::{MirrorOperation, MirrorState};
 use dohle_seams::Disk;
 
@@ -112,7 +113,7 @@ fn unclean_leader_that_has_only_the_markers_writes_the_reset() {
 #[test]
 fn producers_wait_until_the_reset_is_committed() {
     simulate(4, [ONE, Layout { properties: "min.insync.replicas=2\n", ..THREE }], async |east, west| {
-        mirror(east, west, &[], &["a"]).await;
+        mirror_producers(east, west, &[]).await;
         west.place(EVENTS, &[3, 2]).await;
         west.world().cut(west.machine(2), west.machine(3));
         west.try_to(MirrorOperation::ForceStop).await.unwrap();
@@ -122,14 +123,43 @@ fn producers_wait_until_the_reset_is_committed() {
         let attempt = async || {
             let answer = west.send(EVENTS, None, &["early"]).await;
             assert!(matches!(answer, Err(ErrorCode::NotEnoughReplicas | ErrorCode::RequestTimedOut)), "{answer:?}");
-            assert_eq!(west.stored(3, EVENTS, 0).values(), ["a"]);
+            assert_eq!(west.stored(3, EVENTS, 0).values(), ["a", "b"]);
             west.now_ms() - began_ms
         };
         wait_for(attempt, |passed_ms| *passed_ms > 6000).await;
         assert_eq!(west.describe().await.topics[0].state, MirrorState::Stopping.code());
         west.world().network.heal();
-        west.write(EVENTS, &["b"]).await;
-        assert_eq!(west.read(EVENTS).await.values(), ["a", "b"]);
+        west.write(EVENTS, &["c"]).await;
+        assert_eq!(west.read(EVENTS).await.values(), ["a", "b", "c"]);
+    });
+}
+
+#[test]
+fn log_without_producers_ends_with_its_last_record_under_all_leaders() {
+    simulate(4, [ONE, THREE], async |east, west| {
+        mirror(east, west, &[], &["a"]).await;
+        west.cut_over().await;
+        for replicas in [[2, 3, 1], [3, 1, 2]] {
+            west.place(EVENTS, &replicas).await;
+            assert_eq!((west.read(EVENTS).await.end, west.stop_offset(EVENTS).await), (1, 1));
+        }
+    });
+}
+
+#[test]
+fn stopped_topic_stays_deleted_and_can_be_created_again() {
+    simulate(4, [ONE, ONE], async |east, west| {
+        east.create_topic("later", 1, &[]).await;
+        mirror(east, west, &[], &["a"]).await;
+        let only = CutOverMirrorRequest { topics: Some(vec![TOPIC.to_owned()]), ..Default::default() };
+        assert_eq!(west.try_to_cut_over_with(only).await.unwrap().stopping_topics, [TOPIC]);
+        west.write(EVENTS, &["moved"]).await;
+        west.delete_topic(TOPIC).await;
+        west.wait_for_mirror(|mirror| mirror.findings.iter().any(|it| it.message.contains("not copied anew"))).await;
+        west.create_topic(TOPIC, 1, &[]).await;
+        west.write(EVENTS, &["afresh"]).await;
+        west.cut_over().await;
+        assert_eq!(west.read(EVENTS).await.values(), ["afresh"]);
     });
 }
 

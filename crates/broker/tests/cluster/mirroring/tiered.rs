@@ -55,12 +55,14 @@ fn tiered_mirror_uploads_moves_and_stops() {
 #[test]
 fn former_source_does_not_serve_uploaded_records_that_it_has_given_up() {
     simulate(3, [Layout { properties: PROPERTIES, ..ONE }, ONE], async |east, west| {
-        mirror(east, west, &[SMALL_SEGMENTS, TIERED].concat(), &["shared"]).await;
+        mirror(east, west, &[SMALL_SEGMENTS, TIERED].concat(), &["history", "shared"]).await;
         west.fail_over().await;
         east.write(EVENTS, &["x", "y", "z"]).await;
         wait_until_remote(east, 1, "y").await;
         west.write(EVENTS, &["a", "b", "c"]).await;
+        // Only the former source has the first record.
+        until(async || west.delete_records(EVENTS, 1).await).await;
         east.reverse(west, 1, true).await;
-        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["shared", "a", "b", "c"]).await;
+        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["history", "shared", "a", "b", "c"]).await;
     });
 }

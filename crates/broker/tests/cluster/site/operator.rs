@@ -4,13 +4,14 @@ use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::check_mirror_request::CheckedConfig;
+use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
 use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedPartition, DescribedTopic};
 use dohle_protocol::messages::update_features_request::FeatureUpdateKey;
 use dohle_protocol::messages::{
-    AlterMirrorRequest, CheckMirrorRequest, ClaimBucketRequest, CreatePartitionsRequest, CutOverMirrorRequest,
-    CutOverMirrorResponse, DeleteTopicsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse, ElectLeadersRequest,
-    UpdateFeaturesRequest,
+    AlterMirrorRequest, CheckMirrorRequest, CheckMirrorResponse, ClaimBucketRequest, CreatePartitionsRequest,
+    CutOverMirrorRequest, CutOverMirrorResponse, DeleteTopicsRequest, DescribeMirrorsRequest, DescribeMirrorsResponse,
+    ElectLeadersRequest, UpdateFeaturesRequest,
 };
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorState};
 
@@ -179,7 +180,11 @@ impl Site<'_> {
     }
 
     pub(crate) async fn try_to_cut_over(&self) -> Answer<CutOverMirrorResponse> {
-        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), topics: None, quiet_ms: 0, timeout_ms: 15_000 };
+        self.try_to_cut_over_with(CutOverMirrorRequest::default()).await
+    }
+
+    pub(crate) async fn try_to_cut_over_with(&self, choices: CutOverMirrorRequest) -> Answer<CutOverMirrorResponse> {
+        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), timeout_ms: 15_000, ..choices };
         let response = self.call(self.mirror_coordinator().await, 0, &request).await;
         tracing::info!(site = self.index, ?response, "cut-over");
         response
@@ -191,25 +196,59 @@ impl Site<'_> {
         self.wait_for_topics(|topic| topic.state == MirrorState::Stopped.code()).await;
     }
 
-    /// Lets so many topics follow the cluster that has mirrored them.
-    pub(crate) async fn reverse(&self, source: &Site<'_>, topic_count: usize, may_truncate: bool) {
-        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
-        let request = connecting(MirrorOperation::Reverse, source, &[]);
-        let configs = request.configs.iter().cloned();
+    /// Checks a mirror of `source` with these settings.
+    pub(crate) async fn check_mirror(
+        &self,
+        source: &Site<'_>,
+        settings: Settings<'_>,
+        is_reversal: bool,
+    ) -> CheckMirrorResponse {
+        let configs = connecting(MirrorOperation::Create, source, settings).configs.into_iter();
         let configs = configs.map(|it| CheckedConfig { name: it.name, value: it.value.unwrap() }).collect();
-        let check = CheckMirrorRequest { name: MIRROR.to_owned(), configs, is_reversal: true, timeout_ms: 8000 };
-        let checked = wait_for(async || self.call_any(0, &check).await, |it| it.reversible_topics.len() == topic_count);
-        let topics = checked.await.reversible_topics.into_iter().map(|it| AlteredTopic {
-            name: it.name,
+        self.call_any(0, &CheckMirrorRequest { name: MIRROR.to_owned(), configs, is_reversal, timeout_ms: 8000 }).await
+    }
+
+    /// Lets so many topics follow the cluster that has mirrored them. Returns what the check has told for the plan.
+    pub(crate) async fn reverse(
+        &self,
+        source: &Site<'_>,
+        topic_count: usize,
+        may_truncate: bool,
+    ) -> Vec<ReversibleTopic> {
+        self.reverse_with(source, topic_count, may_truncate, false).await
+    }
+
+    pub(crate) async fn reverse_with(
+        &self,
+        source: &Site<'_>,
+        topic_count: usize,
+        may_truncate: bool,
+        follows_retention: bool,
+    ) -> Vec<ReversibleTopic> {
+        self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
+        let check = async || self.check_mirror(source, &[], true).await;
+        let checked = wait_for(check, |it| it.reversible_topics.len() == topic_count).await.reversible_topics;
+        let topics = checked.iter().map(|it| AlteredTopic {
+            name: it.name.clone(),
             topic_id: it.topic_id,
             source_topic_id: it.source_topic_id,
             source_leader_epoch: it.source_leader_epoch,
             source_base_epoch: it.source_base_epoch,
             stopped_at_ms: it.stopped_at_ms,
+            follows_retention,
             ..Default::default()
         });
-        let request = AlterMirrorRequest { topics: Some(topics.collect()), may_truncate, ..request };
+        let topics = Some(topics.collect());
+        let request = AlterMirrorRequest { topics, may_truncate, ..connecting(MirrorOperation::Reverse, source, &[]) };
         self.change_to(MirrorState::Mirroring, &request).await;
+        checked
+    }
+
+    /// Asks for the recovery of one partition at the offset of a plan.
+    pub(crate) async fn try_to_recover_at(&self, topic: &str, index: i32, offset: i64) -> Result<(), String> {
+        let (partitions, recovery_offsets) = (Some(vec![index]), vec![offset]);
+        let topic = AlteredTopic { name: topic.to_owned(), partitions, recovery_offsets, ..Default::default() };
+        self.send_change(&AlterMirrorRequest { topics: Some(vec![topic]), ..request(MirrorOperation::Recover) }).await
     }
 
     async fn describe_at(&self, node: u8) -> Answer<DescribeMirrorsResponse> {

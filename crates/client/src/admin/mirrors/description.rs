@@ -53,6 +53,8 @@ pub struct MirrorDescription {
     pub copied_groups: Option<i32>,
     /// What the coordinator leaves out, or cannot do.
     pub remarks: Vec<MirrorRemark>,
+    /// The topics that were stopped and then deleted here, and are not copied anew.
+    pub moved_topics: BTreeSet<String>,
     /// Its topics in all states, as far as the client may describe them.
     pub topics: BTreeMap<String, MirroredTopic>,
 }
@@ -83,6 +85,8 @@ pub struct MirroredTopic {
     pub source_cluster_id: String,
     /// Whether the first copy has reached the end of the source.
     pub has_caught_up: bool,
+    /// Whether its own retention applies instead of the log start offsets of the source.
+    pub has_own_retention: bool,
     /// For a stopped topic, the number of offsets that the source has beyond the copied ones.
     pub uncopied_records: Option<i64>,
     /// All its partitions by index, including those whose leader has not answered.
@@ -119,6 +123,8 @@ pub struct PartitionFailure {
     pub cause: Option<MirrorFailureCause>,
     /// Where the log ends after a recovery.
     pub recovery_offset: Option<i64>,
+    /// Whether a recovery keeps all records, and only skips offsets.
+    pub keeps_records: bool,
     /// What has happened.
     pub message: String,
 }
@@ -189,6 +195,7 @@ impl MirrorDescription {
             metadata_age: time_in(mirror.metadata_age_ms),
             copied_groups: (mirror.offsets_age_ms >= 0).then_some(mirror.copied_groups),
             remarks: findings.collect(),
+            moved_topics: mirror.moved_topics.into_iter().collect(),
             topics: BTreeMap::new(),
         }
     }
@@ -248,6 +255,7 @@ impl MirroredTopic {
             changed_at_ms: newest.changed_at_ms,
             source_cluster_id: newest.source_cluster_id.clone(),
             has_caught_up: newest.has_caught_up,
+            has_own_retention: newest.has_own_retention,
             uncopied_records: views().filter_map(|it| known(it.uncopied_records)).max(),
             partitions,
         }
@@ -277,6 +285,7 @@ impl MirroredPartition {
         let failure = (row.failure_cause != 0).then(|| PartitionFailure {
             cause: MirrorFailureCause::from_code(row.failure_cause),
             recovery_offset: known(row.recovery_offset),
+            keeps_records: row.keeps_records,
             message: row.problem.clone().unwrap_or_default(),
         });
         Self {

@@ -62,12 +62,14 @@ fn batches_are_taken_up_to_the_first_that_does_not_fit() {
     for (next, expected) in [
         (batch(6, 1, "cut")[..65].to_vec(), None),
         (batch(1 << 32, 1, "distant"), None),
+        (batch(1 << 41, 1, "beyond the source"), Some(BatchObstacle::Malformed)),
+        ([batch(14, 1, "misplaced"), batch(8, 1, "next")].concat(), Some(BatchObstacle::Malformed)),
         (batch(5, 1, "overlaps"), Some(BatchObstacle::Malformed)),
         (batch(i64::MAX, 1, "overflows"), Some(BatchObstacle::Malformed)),
         (batch(6, 100, "own epoch"), Some(BatchObstacle::LateEpoch)),
         ([old(6), old(9), batch(10, 1, "new")].concat(), Some(BatchObstacle::OldFormat(Offset(10)))),
     ] {
         let records = [first.clone(), next].concat();
-        assert_eq!(inspect_batches(&records, Offset(5), LeaderEpoch(100)), (first.len(), expected));
+        assert_eq!(inspect_batches(&records, Offset(5), Offset(1 << 40), LeaderEpoch(100)), (first.len(), expected));
     }
 }

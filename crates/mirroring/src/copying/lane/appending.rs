@@ -8,7 +8,6 @@ use dohle_log::{batch_headers, has_gap};
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_model::Offset;
 use dohle_protocol::messages::fetch_response::PartitionData;
-use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_replication::{MirrorError, MirrorPosition};
 use dohle_seams::OffloadExt;
@@ -16,11 +15,15 @@ use tokio::time::Instant;
 
 use super::{CopyError, Cursor, LanePartition};
 use crate::copying::assigning::copied_topic;
-use crate::copying::checks::{BatchObstacle, Failure, OFFSET_MAX, inspect_batches, is_same_batch};
+use crate::copying::checks::{
+    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, inspect_batches, is_same_batch,
+};
 use crate::copying::{LedPartition, Shared};
 
 /// A leader that ran further ahead would drive slower followers out of the ISR.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
+/// A batch that arrives damaged so often in a row is damaged at the source, and not on its way.
+const DAMAGED_ATTEMPTS: u32 = 4;
 
 impl LanePartition {
     /// The offset for the next fetch. `None` while the followers are too far behind.
@@ -36,7 +39,7 @@ impl LanePartition {
             cursor.source_offsets = None;
             return Ok(None);
         }
-        Ok(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some()))))
+        Ok(cursor.gap_end.or(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())))))
     }
 
     /// Applies the answer to a fetch that was sent at `sent_at`.
@@ -58,7 +61,24 @@ impl LanePartition {
         let Some(records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)? else {
             return Ok(());
         };
-        match inspect_batches(&records, cursor.end, topic.base_epoch) {
+        if let Some(start) = cursor.gap_end {
+            if records.is_empty() && source_end > start {
+                // The source may need a smaller fetch.
+                cursor.source_offsets = Some(Offset(0)..source_end);
+                return Ok(());
+            }
+            // The start of the source may lie within a batch.
+            let first = batch_headers(&records).next().map_or(start, |first| start.min(Offset(first.base_offset)));
+            cursor.end = led.pass_gap(cursor.end, first).await?;
+            cursor.gap_end = None;
+        }
+        if !records.is_empty() {
+            self.fetch_size.on_records(sent_at);
+        }
+        // The log finds a wrong checksum first, so that no healthy batch is verified twice.
+        let is_corrupt = self.errors > 0 && begins_with_corrupt_batch(&records);
+        let inspect = || inspect_batches(&records, cursor.end, source_end, topic.base_epoch);
+        match if is_corrupt { (0, Some(BatchObstacle::Malformed)) } else { inspect() } {
             (0, None) => {}
             (0, Some(BatchObstacle::OldFormat(behind))) => {
                 cursor.end = led.skip_or_fail(shared, cursor.end, Failure::old_format(cursor.end, behind)).await?;
@@ -67,6 +87,9 @@ impl LanePartition {
                 return Err(CopyError::Transient(
                     "The leader epochs have yet to be raised above the source's.".to_owned(),
                 ));
+            }
+            (0, Some(BatchObstacle::Malformed)) if self.errors >= DAMAGED_ATTEMPTS => {
+                cursor.end = led.pass_damage_or_fail(shared, cursor.end, &records, source_end).await?;
             }
             (0, Some(BatchObstacle::Malformed)) => {
                 return Err(CopyError::Transient(format!(
@@ -169,47 +192,5 @@ impl LedPartition {
         (config.cleanup_policy.compact || topic.has_caught_up)
             && age.unwrap_or_else(stored_age) >= time(config.delete_retention_ms)
             && shared.source.load().config().delete_retention_check_enable
-    }
-
-    /// Continues at the recovery offset if that is permitted. Returns the new end.
-    pub(super) async fn skip_or_fail(
-        &self,
-        shared: &Shared,
-        end: Offset,
-        failure: Failure,
-    ) -> Result<Offset, CopyError> {
-        let (image, key @ (id, index)) = (shared.image.load_full(), self.partition.key());
-        let topic = copied_topic(&image, key).ok_or(MirrorError::Outdated)?;
-        let recovery =
-            image.mirrors().last_failure(id, index).filter(|it| it.recovery_epoch == Some(self.leader_epoch));
-        let is_empty = self.partition.reader().log_start_offset() == end;
-        let (has_caught_up, was_empty) = {
-            let progress = self.progress.lock();
-            (progress.has_caught_up(), progress.empty_at.is_some())
-        };
-        // Kafka Streams deletes these records as soon as it has processed them, often within a round trip.
-        let is_purged = self.partition.topic_partition().topic.ends_with("-repartition") && topic.follows_log_start();
-        let is_permitted = match failure.cause {
-            MirrorFailureCause::OldFormat => {
-                !has_caught_up && is_empty && recovery.is_some_and(|it| it.cause == failure.cause)
-            }
-            _ if is_purged => true,
-            // Records that this leader has not copied itself may be the last copy, as after a reversal.
-            _ => {
-                !has_caught_up
-                    && (recovery.is_some() || !topic.has_caught_up)
-                    && (is_empty || (was_empty && topic.follows_log_start()))
-            }
-        };
-        if !is_permitted {
-            return Err(CopyError::Failed(failure));
-        }
-        if end.0 > 0 && !is_purged {
-            let (topic_partition, to) = (self.partition.topic_partition(), failure.recovery_offset.0);
-            tracing::warn!(%topic_partition, to, reason = failure.message, "a mirror that has not caught up yet skips offsets");
-        }
-        let (partition, at) = (Arc::clone(&self.partition), MirrorPosition { leader_epoch: self.leader_epoch, end });
-        let skip = move || partition.skip_mirrored(at, failure.recovery_offset);
-        Ok(self.partition.directory().pools().upkeep.run(skip).await?)
     }
 }

@@ -8,6 +8,7 @@ use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use dohle_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_replication::PartitionKey;
 use dohle_seams::OffloadExt;
 use tokio::time::Instant;
@@ -118,8 +119,11 @@ impl LanePartition {
         }
         let led = &self.route.led;
         let own_end_of = |epoch| led.partition.reader().end_offset_for_epoch(epoch).map(|(_, end)| end);
-        compare_epochs(own, source, own_end_of).map_err(CopyError::Failed)?;
-        let end = if own.offset < source.start {
+        if let Err(failure) = compare_epochs(own, source, own_end_of) {
+            return Err(CopyError::Failed(led.with_open_transactions(failure).await));
+        }
+        let gap_end = (own.offset < source.start && led.may_pass_gap(shared, own.offset)).then_some(source.start);
+        let end = if own.offset < source.start && gap_end.is_none() {
             led.skip_or_fail(shared, own.offset, Failure::overtaken(own.offset, source.start)).await?
         } else {
             own.offset
@@ -128,8 +132,31 @@ impl LanePartition {
         if led.partition.directory().is_almost_full() {
             led.follow_start(shared, source.start);
         }
-        let unconfirmed = own.batch.filter(|_| end > source.start);
-        self.cursor = Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0) });
+        // A batch without records and without a producer may stand for a damaged one.
+        let unconfirmed = own.batch.filter(|it| end > source.start && (it.record_count > 0 || it.has_producer_id()));
+        self.cursor = Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0), gap_end });
         Ok(())
+    }
+}
+
+impl LedPartition {
+    /// Adds to a divergence that its recovery would also take the markers of earlier records.
+    async fn with_open_transactions(&self, mut failure: Failure) -> Failure {
+        let (partition, cut) = (Arc::clone(&self.partition), failure.recovery_offset);
+        if failure.cause != MirrorFailureCause::Diverged || cut == Offset(0) {
+            return failure;
+        }
+        let find = move || {
+            let reader = partition.reader();
+            if reader.is_remote(cut) { None } else { reader.open_transaction_at(cut).ok() }
+        };
+        match self.partition.directory().pools().reads.run(find).await {
+            Some(None) => {}
+            Some(Some(first)) => {
+                failure.message += &format!(" The source decides anew about the transactions from offset {first} on.");
+            }
+            None => failure.message += " The source decides anew about any transaction that is open there.",
+        }
+        failure
     }
 }

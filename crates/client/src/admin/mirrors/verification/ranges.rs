@@ -75,7 +75,8 @@ impl Verification<'_> {
                 Ok(Bounds { goal: goals[partition].clone()?, mirror, source: there[partition].clone()? })
             });
             let Ok(bounds) = bounds.inspect_err(|error| self.observe_error(&subject, error)) else { continue };
-            for (kind, text) in bounds.remainders(topic.follows_source(), self.scope.config.has_own_retention()) {
+            let has_own_retention = topic.has_own_retention || self.scope.config.has_own_retention();
+            for (kind, text) in bounds.remainders(topic.follows_source(), has_own_retention) {
                 self.observe(kind, &subject, text);
             }
             let range = bounds.common();
@@ -92,7 +93,8 @@ impl Verification<'_> {
     pub(super) async fn source_partitions(&self) -> Result<BTreeSet<PartitionName>, ClientError> {
         let (scope, mut partitions) = (&self.scope, BTreeSet::new());
         for (name, topic) in self.source.list_topics().await? {
-            let is_expected = !topic.is_internal && scope.config.includes_topic(&name);
+            let is_expected =
+                !topic.is_internal && scope.config.includes_topic(&name) && !scope.mirror.moved_topics.contains(&name);
             if (scope.includes_topic)(&name) && (is_expected || scope.mirror.topics.contains_key(&name)) {
                 partitions.extend(topic.partitions.iter().map(|it| (name.clone(), it.index)));
             }

@@ -1,0 +1,312 @@
+//! The verb `reverse`.
+//!
+//! The reversal itself removes nothing: a partition with records of its own fails, and keeps them. The command then
+//! recovers those whose failure its plan has named.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use dohle_client::Admin;
+use dohle_client::admin::mirrors::{
+    CheckPurpose, MirrorFailureCause, MirroredPartition, PartitionFailure, ReversalOptions, ReversiblePartition,
+    ReversibleTopic,
+};
+use dohle_client::admin::{Execution, OffsetSpec, Offsets, counted};
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+use dohle_protocol::mirrors::{UNKNOWN_OFFSET, is_repartition_topic};
+
+use super::creation::{pass_check, raise_version};
+use super::description::show_table;
+use super::options::ReverseOptions;
+use super::recovery::{DRY_RUN, UNCONFIRMED, show_moved_groups, span};
+use super::{Wait, find, named, report, require, say, settings, tell};
+use crate::tool::{Ended, Failure};
+
+/// How long the leaders may take to compare their logs with those of the other cluster.
+const COMPARISON_MAX: Duration = Duration::from_secs(60);
+
+type Plan = BTreeMap<(String, i32), PartitionPlan>;
+
+/// What a reversal does to one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Change {
+    None,
+    /// It gives up its records from this offset on. Transactions from `aborted_from` on become aborted, unless that is -1.
+    Truncation {
+        cut: i64,
+        aborted_from: i64,
+    },
+    /// The other cluster has forgotten where the logs diverge, and has all that this one may keep.
+    NewCopy,
+    /// The other cluster has forgotten that, and only this one has the older records.
+    Impossible,
+    /// The other cluster has deleted the records up to this offset.
+    Gap(i64),
+}
+
+#[derive(Clone, Debug)]
+struct PartitionPlan {
+    offsets: Range<i64>,
+    /// The end of the oldest records that it gives up.
+    new_start: i64,
+    change: Change,
+    /// Compaction may have replaced earlier records by those after the cut, which needs a new copy.
+    is_compacted: bool,
+}
+
+impl PartitionPlan {
+    /// `keeps_start` tells whether the topic keeps what the other cluster has deleted.
+    fn new(offsets: Range<i64>, other: &ReversiblePartition, is_compacted: bool, keeps_start: bool) -> Self {
+        let (start, cut) = (other.log_start_offset, other.mirrored_end);
+        let change = if offsets.end < start && keeps_start && !offsets.is_empty() {
+            Change::Gap(start)
+        } else if offsets.end <= cut {
+            Change::None
+        } else if cut > start && cut >= offsets.start {
+            Change::Truncation { cut, aborted_from: other.aborted_from }
+        } else if offsets.start < start && keeps_start {
+            Change::Impossible
+        } else {
+            Change::NewCopy
+        };
+        let new_start = if keeps_start { offsets.start } else { start.min(offsets.end) };
+        Self { offsets, new_start, change, is_compacted }
+    }
+
+    /// Whether the recovery from a failure removes no more than was announced, from a log that ends at `end`.
+    fn covers(&self, failure: &PartitionFailure, end: Option<i64>) -> bool {
+        let is_covered = match (failure.cause, &self.change) {
+            (Some(MirrorFailureCause::Diverged), Change::Truncation { cut, .. }) => {
+                failure.recovery_offset >= Some(*cut) || self.is_compacted
+            }
+            (Some(MirrorFailureCause::Diverged), Change::NewCopy) => true,
+            (Some(MirrorFailureCause::Overtaken), _) if self.new_start == self.offsets.end => true,
+            (Some(MirrorFailureCause::Overtaken), Change::Gap(_)) => failure.keeps_records || self.is_compacted,
+            _ => false,
+        };
+        is_covered && end.is_some_and(|end| end <= self.offsets.end)
+    }
+
+    /// The offset to which groups move back.
+    fn cut(&self) -> Option<i64> {
+        match self.change {
+            Change::Truncation { cut, .. } => Some(cut),
+            Change::NewCopy => Some(0),
+            Change::None | Change::Impossible | Change::Gap(_) => None,
+        }
+    }
+
+    /// The offsets that it gives up, and what else happens. `None` if nothing does.
+    fn describe(&self) -> Option<(String, String)> {
+        let Range { start, end } = self.offsets;
+        Some(match self.change {
+            Change::None => return None,
+            Change::Truncation { cut, aborted_from } => {
+                let transactions = match aborted_from {
+                    UNKNOWN_OFFSET => Some("a transaction that is open at the cut becomes aborted".to_owned()),
+                    0.. => Some(format!("the transactions that are open from offset {aborted_from} on become aborted")),
+                    _ => None,
+                };
+                let anew = "it is copied anew, and groups begin again, if it is compacted beyond the cut".to_owned();
+                let effects: Vec<_> = transactions.into_iter().chain(self.is_compacted.then_some(anew)).collect();
+                (span(cut, end), if effects.is_empty() { "none".to_owned() } else { effects.join("; ") })
+            }
+            Change::NewCopy => (span(start, end), "it is copied anew".to_owned()),
+            Change::Impossible => ("none".to_owned(), "it cannot follow".to_owned()),
+            Change::Gap(to) if self.is_compacted => (span(start, end), format!("it continues at offset {to}")),
+            Change::Gap(to) => {
+                ("none".to_owned(), format!("it skips the offsets {}, and aborts open transactions", span(end, to)))
+            }
+        })
+    }
+}
+
+pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
+    let ReverseOptions { definition, truncate, dry_run, follow_retention, keep_grants } = options;
+    let name = &definition.mirror;
+    let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
+    let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
+    let topics = &check.reversible_topics;
+    if topics.is_empty() {
+        return Err(Failure::text("The other cluster has no stopped copy of a selected topic that is writable here."));
+    }
+    let plan = make_plan(admin, topics, *follow_retention).await?;
+    let is_unplanned = topics.iter().any(|topic| topic.partitions.is_empty()) || has_earlier_brokers(admin).await?;
+    let has_loss = show_plan(admin, &plan, topics).await? || *follow_retention || is_unplanned;
+    if is_unplanned {
+        say("Some brokers run an earlier release, and keep to no plan. They delete all that the other cluster lacks.")?;
+    } else if *follow_retention {
+        say("The topics take the retention of the other cluster, and will delete whatever that deletes.")?;
+    } else if !has_loss {
+        say("No record is given up.")?;
+    }
+    let impossible = plan.iter().filter(|(_, it)| it.change == Change::Impossible).map(|((topic, _), _)| topic);
+    let impossible: BTreeSet<_> = impossible.collect();
+    if !impossible.is_empty() {
+        return Err(Failure::text(format!(
+            "Nothing was changed. The other cluster no longer knows where its copies of {} end, and a new copy would lack \
+             the older records here. Leave these topics out, or add --follow-retention.",
+            named(impossible)
+        )));
+    }
+    if *dry_run {
+        say(DRY_RUN)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if check.own_grant_count > 0 && !keep_grants {
+        return Err(Failure::text(format!(
+            "Nothing was changed, because {} here may have been revoked in the other cluster. Remove what was revoked \
+             with kafka-acls, and add --keep-grants for the rest.",
+            counted(check.own_grant_count, "ACL")
+        )));
+    }
+    if has_loss && !truncate {
+        return Err(Failure::text(UNCONFIRMED));
+    }
+    raise_version(admin, Execution::Apply).await?;
+    let reversal = ReversalOptions { may_truncate: *truncate && is_unplanned, follows_retention: *follow_retention };
+    let results = admin.reverse_mirror(name, &source_id, &settings, topics, reversal).await?;
+    let status = report(&results, &format!("These topics now belong to the mirror {name}, and are read-only"))?;
+    if *truncate && !is_unplanned {
+        let reversed = plan.into_iter().filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
+        carry_out(admin, name, reversed.collect()).await?;
+    }
+    Ok(status)
+}
+
+async fn make_plan(admin: &Admin, topics: &[ReversibleTopic], follows_retention: bool) -> Result<Plan, Failure> {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let partitions = admin.list_replicas(&names).await?.into_keys().collect();
+    let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
+    let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
+    let mut plan = Plan::new();
+    for (topic, other) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |other| (topic, other))) {
+        let partition = (topic.name.clone(), other.partition_index);
+        if let Some((start, end)) = starts.get(&partition).zip(ends.get(&partition)) {
+            let keeps_start = !follows_retention && !is_repartition_topic(&topic.name);
+            let mut planned = PartitionPlan::new(*start..*end, other, topic.is_compacted, keeps_start);
+            if is_repartition_topic(&topic.name) {
+                // Their application has processed and deleted these records, which is no loss.
+                planned.new_start = *start;
+            }
+            plan.insert(partition, planned);
+        }
+    }
+    Ok(plan)
+}
+
+/// Whether a broker's release keeps to no plan. Those that do support a later `dohle.version` than that of mirrors.
+async fn has_earlier_brokers(admin: &Admin) -> Result<bool, Failure> {
+    for node in admin.describe_cluster().await?.nodes {
+        let features = admin.describe_features(Some(node.id)).await?.features;
+        if features.get(DOHLE_VERSION).is_some_and(|levels| levels.max < BUCKET_GUARDS_FROM) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether it names a loss.
+async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Result<bool, Failure> {
+    let describe = |((topic, index), partition): (&(String, i32), &PartitionPlan)| {
+        partition.describe().map(|(offsets, effects)| [format!("{topic}-{index}"), offsets, effects])
+    };
+    let mut rows: Vec<_> = plan.iter().filter_map(describe).collect();
+    for ((topic, index), partition) in plan.iter().filter(|(_, it)| it.offsets.start < it.new_start) {
+        let offsets = span(partition.offsets.start, partition.new_start);
+        rows.push([format!("{topic}-{index}"), offsets, "the other cluster has deleted these".to_owned()]);
+    }
+    rows.sort();
+    let mut has_loss = !rows.is_empty();
+    show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
+    show_moved_groups(admin, &plan.iter().filter_map(|(key, it)| Some((key.clone(), it.cut()?))).collect()).await?;
+    for topic in topics.iter().filter(|topic| !topic.new_cleanup_policy.is_empty()) {
+        let ReversibleTopic { name, new_cleanup_policy, .. } = topic;
+        say(format!("{name} gets cleanup.policy={new_cleanup_policy}, which also removes its older records."))?;
+        has_loss = true;
+    }
+    Ok(has_loss)
+}
+
+/// Recovers the partitions as they fail, until each has done so or has agreed with the other cluster.
+async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Failure> {
+    let (mut wait, mut exceeding) = (Wait::new(COMPARISON_MAX), Vec::new());
+    loop {
+        let (mirror, mut offsets) = (require(admin, name).await?, Offsets::new());
+        open.retain(|key @ (topic, index), plan| {
+            let described = mirror.topics.get(topic).filter(|it| it.follows_source() && it.is_settled);
+            match described.and_then(|topic| topic.partitions.get(index)) {
+                Some(MirroredPartition { failure: Some(failure), mirrored_end: end @ Some(_), .. }) => {
+                    match failure.recovery_offset.filter(|_| plan.covers(failure, *end)) {
+                        Some(offset) => drop(offsets.insert(key.clone(), offset)),
+                        None => exceeding.push(format!("{topic}-{index}")),
+                    }
+                    false
+                }
+                partition => partition.is_none_or(|it| it.contact_age.is_none()),
+            }
+        });
+        if !offsets.is_empty() {
+            for (topic, error) in admin
+                .recover_mirror(name, &offsets)
+                .await?
+                .into_iter()
+                .filter_map(|(it, result)| Some((it, result.err()?)))
+            {
+                tell(format!("{topic}: {}", error.message()));
+                exceeding.push(topic);
+            }
+        }
+        let awaited = named(open.keys().map(|(topic, index)| format!("{topic}-{index}")));
+        if open.is_empty() || !wait.goes_on(&[format!("The leaders compare their logs: {awaited}")]).await {
+            exceeding.extend((!open.is_empty()).then_some(awaited));
+            break;
+        }
+    }
+    if exceeding.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::text(format!(
+        "These have given up nothing, because that would exceed the plan or they have not answered: {}. \
+         `dohle mirror recover --dry-run` shows what they need.",
+        named(exceeding)
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(offsets: Range<i64>, log_start_offset: i64, mirrored_end: i64) -> PartitionPlan {
+        PartitionPlan::new(
+            offsets,
+            &ReversiblePartition { log_start_offset, mirrored_end, ..Default::default() },
+            false,
+            true,
+        )
+    }
+
+    #[test]
+    fn older_records_are_never_part_of_a_plan() {
+        assert_eq!(plan(0..10, 10, 10).change, Change::None);
+        assert_eq!(plan(0..10, 5, 8).change, Change::Truncation { cut: 8, aborted_from: -1 });
+        assert_eq!(plan(0..10, 9, 9).change, Change::Impossible);
+        assert_eq!(plan(9..10, 5, 8).change, Change::NewCopy);
+        assert_eq!(plan(0..10, 12, 12).change, Change::Gap(12));
+    }
+
+    #[test]
+    fn failure_that_costs_more_than_the_plan_is_left_alone() {
+        let diverged = |offset| PartitionFailure {
+            cause: Some(MirrorFailureCause::Diverged),
+            recovery_offset: Some(offset),
+            keeps_records: false,
+            message: String::new(),
+        };
+        let plan = plan(0..10, 0, 8);
+        assert!(plan.covers(&diverged(8), Some(10)));
+        assert!(!plan.covers(&diverged(7), Some(10)) && !plan.covers(&diverged(8), Some(11)));
+    }
+}
