@@ -34,6 +34,11 @@ impl Signals {
         })
     }
 
+    /// Whether the process was started with SIGHUP ignored, as by `nohup`.
+    pub(crate) fn ignores_hangup(&self) -> bool {
+        self.hangup.is_none()
+    }
+
     /// Waits for the next signal and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
         let Self { terminate, interrupt, hangup } = self;

@@ -148,6 +148,14 @@ fn records_survive_killed_and_frozen_nodes(folder: &Path) -> Result<()> {
         dev.control("start", leader)?;
     }
     ensure!(observer.records("orders")?.len() == 3, "three records were acknowledged");
+    for action in ["kill", "start"] {
+        (1..=3).try_for_each(|node| dev.control(action, node))?;
+    }
+    let address = dev.addresses["bootstrap_servers"].as_str().context("no address")?;
+    let mut describe = Command::new(binary()?);
+    describe.args(["kafka-topics", "--describe", "--under-replicated-partitions", "--bootstrap-server", address]);
+    let short = Running::start("kafka-topics", describe)?.succeed(PATIENCE)?.output;
+    ensure!(short.is_empty(), "the last start has returned too early: {short:?}");
     ensure!(dev.control("kill", 4).is_err_and(|error| error.to_string().contains("there is no node 4")));
     dev.stop().map(drop)
 }

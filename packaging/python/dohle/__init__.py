@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import os
 import subprocess
 import sys
 import threading
@@ -39,6 +40,7 @@ class Cluster:
         self._process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, start_new_session=True
         )
+        self._owner = os.getpid()
         self._messages: deque[str] = deque(maxlen=_LINES_KEPT)
         self._reader = threading.Thread(target=self._forward_messages, daemon=True)
         self._reader.start()
@@ -83,7 +85,8 @@ class Cluster:
         self.stop()
 
     def _act(self, action: str, node: int) -> None:
-        if self._process.poll() is not None:
+        # To a forked child, the process always seems to have ended.
+        if os.getpid() == self._owner and self._process.poll() is not None:
             # Its port may belong to another cluster by now.
             raise DohleError("the cluster has stopped")
         command = [str(BINARY), "dev", action, f"--control={self._control}", "--", str(node)]

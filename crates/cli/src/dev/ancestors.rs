@@ -27,9 +27,11 @@ pub(super) struct Ancestors {
 }
 
 impl Ancestors {
-    pub(super) fn find() -> Self {
+    /// A job that ignores SIGHUP, as under `nohup`, is meant to outlast whatever has started it.
+    pub(super) fn find(ignores_hangup: bool) -> Self {
         let parent = parent_id();
-        let further = above(parent.cast_signed(), getpgrp().as_raw_pid(), facts_of);
+        let further =
+            if ignores_hangup { Vec::new() } else { above(parent.cast_signed(), getpgrp().as_raw_pid(), facts_of) };
         Self { parent: Some(parent).filter(|_| !is_adopted()), further }
     }
 

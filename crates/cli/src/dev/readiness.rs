@@ -55,7 +55,8 @@ impl<'a> Probe<'a> {
         Ok(())
     }
 
-    /// Returns once a node that has been started is in sync. Without a quorum it cannot be, so this returns at once.
+    /// Returns once a node that has been started is in sync, and the replicas that have waited for it. Without a quorum
+    /// it cannot be, so this returns at once.
     pub(super) async fn wait_for_node(&self, id: u8) -> anyhow::Result<()> {
         let is_in_sync = |metadata: &MetadataResponse| {
             let (own, running) = (i32::from(id), self.cluster.running());
@@ -66,7 +67,8 @@ impl<'a> Probe<'a> {
                 && own_partitions.all(|it| {
                     // A partition may have to wait for the replica with the latest records.
                     let waits_for_another = it.leader_id < 0 && !it.replica_nodes.iter().all(is_running);
-                    waits_for_another || (it.leader_id >= 0 && it.isr_nodes.contains(&own))
+                    let mut running = it.replica_nodes.iter().filter(|replica| is_running(replica));
+                    waits_for_another || (it.leader_id >= 0 && running.all(|replica| it.isr_nodes.contains(replica)))
                 })
         };
         while self.cluster.running().contains(&id) {

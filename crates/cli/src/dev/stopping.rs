@@ -31,7 +31,8 @@ pub(super) struct StopRequests {
 
 impl StopRequests {
     pub(super) fn listen() -> anyhow::Result<Self> {
-        Ok(Self { ancestors: Ancestors::find(), signals: Signals::listen(&LiveDisk)?, is_interrupted: false })
+        let signals = Signals::listen(&LiveDisk)?;
+        Ok(Self { ancestors: Ancestors::find(signals.ignores_hangup()), signals, is_interrupted: false })
     }
 
     pub(super) async fn next(&mut self) -> StopRequest {
