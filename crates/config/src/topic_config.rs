@@ -1,5 +1,6 @@
 //! The settings of a topic: its own overrides, then the broker's settings, then Kafka's defaults.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use dohle_model::{BrokerId, PartitionIndex};
@@ -203,6 +204,16 @@ impl TopicConfig {
         let mut config = Self::as_set(defaults, overrides);
         config.cleanup_policy.compact &= !config.remote_storage_enable;
         config
+    }
+
+    /// How a value for `retention.ms`, `retention.bytes` or `min.compaction.lag.ms` compares with the present one. The
+    /// greater one keeps more records. Other settings compare as equal.
+    #[must_use]
+    pub fn compare_retention(&self, name: &str, value: &str) -> Ordering {
+        // A negative limit is no limit.
+        let limits =
+            |it: &Self| [it.retention_ms, it.retention_bytes, it.min_compaction_lag_ms].map(i64::cast_unsigned);
+        limits(&Self::resolve(self, &BTreeMap::from([(name.to_owned(), value.to_owned())]))).cmp(&limits(self))
     }
 
     /// The same without the exception for tiered topics.

@@ -13,6 +13,7 @@ use dohle_protocol::messages::leave_group_request::MemberIdentity;
 use dohle_protocol::messages::leave_group_response::MemberResponse;
 use dohle_protocol::messages::list_groups_response::ListedGroup;
 use dohle_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use dohle_protocol::messages::sync_mirror_response::OwnOffset;
 use dohle_protocol::messages::{
     HeartbeatRequest, JoinGroupResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupResponse,
 };
@@ -56,6 +57,8 @@ pub(crate) enum GroupRequest {
     Commit(Commit, Responder<CommitResult>),
     /// Commits offsets from the source of a mirror, if the filter has their topics. Each group gets a code.
     CopyOffsets(Vec<CopiedCommit>, TopicFilter, Responder<Vec<ErrorCode>>),
+    /// Lists the offsets in these topics that no mirror has copied.
+    OwnOffsets(Arc<BTreeSet<TopicId>>, Responder<Vec<OwnOffset>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
     /// The cluster has these further truncations.

@@ -25,6 +25,9 @@ const TRUNCATIONS_MAX: usize = 8;
 /// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps keys that it does not know.
 const MOVED_PREFIX: &str = "moved ";
 
+/// The settings that say for how long a topic keeps records.
+pub const RETENTION_LIMITS: [&str; 3] = ["min.compaction.lag.ms", "retention.bytes", "retention.ms"];
+
 /// A mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorImage {
@@ -115,10 +118,10 @@ impl MirrorTopic {
         })
     }
 
-    /// Whether it has kept `retention.ms` and `retention.bytes` at a reversal, whatever its mirror copies.
+    /// Whether it has kept a limit of its retention at a reversal. Its mirror then only raises that.
     #[must_use]
     pub fn keeps_setting(&self, name: &str) -> bool {
-        self.is_reversed && self.has_own_retention && ["retention.ms", "retention.bytes"].contains(&name)
+        self.is_reversed && self.has_own_retention && RETENTION_LIMITS.contains(&name)
     }
 
     /// Whether only the log start offsets of the source delete its records.

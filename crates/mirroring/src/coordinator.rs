@@ -7,6 +7,7 @@ mod ends;
 pub(crate) mod groups;
 mod obstacles;
 mod offsets;
+mod own_offsets;
 mod progress;
 mod snapshot;
 pub(crate) mod status;
@@ -123,9 +124,9 @@ impl Coordinator {
 
     async fn read_groups(&self, is_for_cut_over: bool) -> Result<SourceGroups, SourceError> {
         let (reader, known) = (GroupReader { source: &self.source, is_for_cut_over }, self.known_groups.lock().clone());
-        let (ends, read_at_ms) = (self.newest_ends.load_full(), self.local.broker.environment.clock.now_ms());
+        let read_at_ms = self.local.broker.environment.clock.now_ms();
         let mut read = Box::pin(reader.read(known)).await.inspect_err(|error| self.note_source_problem(Some(error)))?;
-        self.changes.lock().note(&mut read, ends.as_deref(), read_at_ms);
+        self.changes.lock().note(&mut read, read_at_ms);
         if read.gaps.is_empty() {
             *self.known_groups.lock() = read.groups.iter().map(|(id, it)| (id.clone(), it.is_share_group)).collect();
         }

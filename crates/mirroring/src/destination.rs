@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
-use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
 use futures_util::future::BoxFuture;
 
@@ -75,6 +75,9 @@ pub trait Destination: Debug + Send + Sync {
 
     /// Commits the offsets of groups that this broker coordinates. Returns the groups for which that has failed.
     fn copy_offsets(&self, groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>>;
+
+    /// Where clients have committed offsets in these topics, among the groups of this broker.
+    fn own_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>>;
 
     /// Lets this broker remove expired offsets of topics for which all that the source has were just copied.
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()>;

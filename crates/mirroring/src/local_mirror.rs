@@ -155,6 +155,13 @@ impl LocalMirror {
             let topics = request.expiring_topics.into_iter().map(TopicId).collect();
             self.broker.destination.expire_offsets(topics).await;
         }
+        if !request.own_offsets_topics.is_empty() {
+            let topics = request.own_offsets_topics.into_iter().map(TopicId).collect();
+            match self.broker.destination.own_offsets(topics).await {
+                Ok(offsets) => response.own_offsets = offsets,
+                Err(code) => return SyncMirrorResponse { error_code: code.code(), ..response },
+            }
+        }
         let is_stopping = |id| image.mirrors().topic(TopicId(id)).is_some_and(|it| it.state == MirrorState::Stopping);
         if request.topics.iter().copied().any(is_stopping) {
             drop(self.copies.write().await);

@@ -37,7 +37,8 @@ pub enum CallError {
     /// The deadline passed.
     #[error("no response in time")]
     TimedOut,
-    /// The connection ended before the response arrived. `InvalidData` means that the two sides do not agree on TLS.
+    /// The connection ended before the response arrived. `InvalidData` means that the two sides do not agree on TLS,
+    /// and `FileTooLarge` that a response has exceeded its [`ResponseLimits`].
     #[error("the connection ended: {0}")]
     Closed(Arc<io::Error>),
     /// The peer is not the active controller, and names the one that is, if it knows.
@@ -84,7 +85,8 @@ impl ResponseLimits {
     /// `total_bytes` is for the incomplete responses on all connections that have a clone of these limits.
     #[must_use]
     pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
-        Self { each_bytes, arriving: Arc::new(Semaphore::new(total_bytes.min(Semaphore::MAX_PERMITS))) }
+        let arriving = Arc::new(Semaphore::new(total_bytes.min(Semaphore::MAX_PERMITS)));
+        Self { each_bytes: each_bytes.min(total_bytes), arriving }
     }
 }
 

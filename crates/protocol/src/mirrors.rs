@@ -11,14 +11,17 @@ pub const AHEAD_OF_SOURCE: ErrorCode = ErrorCode::OffsetOutOfRange;
 /// Stands for an offset in CheckMirror that the source has not told.
 pub const UNKNOWN_OFFSET: i64 = -2;
 
-/// Whether a topic has the name of one from which Kafka Streams deletes records as soon as it has processed them.
+/// Whether Kafka Streams deletes the records of a topic as soon as it has processed them. Other topics may have such a
+/// name, so it also needs the `segment.bytes` that Kafka Streams sets.
 #[must_use]
-pub fn is_repartition_topic(name: &str) -> bool {
+pub fn is_repartition_topic(name: &str, segment_bytes: i32) -> bool {
+    const SEGMENT_BYTES: i32 = 50 << 20;
     let is_of_foreign_key_join = || {
         let name = name.to_ascii_lowercase();
         name.contains("-subscription-registration-") || name.contains("-subscription-response-")
     };
-    name.ends_with("-repartition") || (name.ends_with("-topic") && is_of_foreign_key_join())
+    segment_bytes == SEGMENT_BYTES
+        && (name.ends_with("-repartition") || (name.ends_with("-topic") && is_of_foreign_key_join()))
 }
 
 /// A mirror has removed the last records of a partition, and other records may get their offsets.

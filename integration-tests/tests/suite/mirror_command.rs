@@ -30,6 +30,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("verify_finds_lag_other_offsets_and_a_changed_byte", differences),
         trial("verify_accepts_compaction_but_not_a_missed_tombstone", compaction),
         trial("records_are_given_up_only_on_request", giving_up),
+        trial_with_brokers("mirror_command::batch_beyond_the_memory_limit_holds_up_only_its_partition", || {
+            let copy = Broker::start(BrokerOptions::with(&["memory.limit.bytes=67108864"]))?;
+            large_batch(&Pair { source: Broker::start(BrokerOptions::default())?, copy })
+                .map(|()| Completion::Completed)
+        }),
         trial_with_brokers("mirror_command::reversal_lets_no_revoked_user_back_in", || {
             revocations(&Pair::start(&AUTHORIZER)?).map(|()| Completion::Completed)
         }),
@@ -195,6 +200,17 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     let dumped = Running::start("kafka-dump-log", dump)?.succeed(PATIENCE)?.text();
     ensure!(dumped.contains("controlType: PRODUCER_RESET"), "{dumped}");
     Ok(())
+}
+
+fn large_batch(pair: &Pair) -> Result<()> {
+    let (source, copy) = (Observer::new(&pair.source.bootstrap())?, Observer::new(&pair.copy.bootstrap())?);
+    pair.create("")?;
+    source.create_replicated_topic("blobs", 1, 1, &[("max.message.bytes", "20000000")])?;
+    source.send("blobs", 0, [(None, "x".repeat(17 << 20))], &[("message.max.bytes", "20000000")])?;
+    let is_named = || run(&pair.copy, "mirror describe --partitions", 0, "Its next batch is too large").ok();
+    wait_for("the remedy", PATIENCE, is_named)?;
+    pair.produce("d\t1\n")?;
+    wait_for("the other topic", PATIENCE, || copy.records("orders").ok().filter(|it| it.len() == 4)).map(drop)
 }
 
 fn revocations(pair: &Pair) -> Result<()> {

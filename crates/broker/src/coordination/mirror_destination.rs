@@ -11,7 +11,7 @@ use dohle_mirroring::{CopyFence, Destination, DestinationError};
 use dohle_model::{BrokerId, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
-use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::messages::{SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse};
 use dohle_replication::ReplicaManager;
 use futures_util::future::BoxFuture;
@@ -91,6 +91,10 @@ impl Destination for MirrorDestination {
             refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_state).await);
             refused
         })
+    }
+
+    fn own_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
+        Box::pin(self.groups.own_offsets(topics))
     }
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {

@@ -57,9 +57,9 @@ impl SharePersister for ShareStatePersister {
         self.read_summary(&key).await.map(|summary| summary.state_epoch).map_err(group_error)
     }
 
-    async fn start_offset(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<i64, GroupError> {
+    async fn progress(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(i64, i32), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.read_summary(&key).await.map(|summary| summary.start_offset).map_err(group_error)
+        self.read_summary(&key).await.map(|it| (it.start_offset, it.delivery_complete_count)).map_err(group_error)
     }
 
     async fn delete_state(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(), GroupError> {

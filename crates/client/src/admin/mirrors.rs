@@ -209,7 +209,7 @@ impl Admin {
             name: topic.name.clone(),
             partitions: None,
             recovery_offsets: Vec::new(),
-            follows_retention,
+            follows_retention: follows_retention || topic.is_repartition_topic,
             topic_id: topic.topic_id,
             source_topic_id: topic.source_topic_id,
             source_leader_epoch: topic.source_leader_epoch,

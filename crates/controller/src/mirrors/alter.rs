@@ -137,9 +137,13 @@ impl Alteration<'_> {
         let mut mirror =
             self.configured(image.mirrors().get(&self.request.name).cloned().unwrap_or(self.new_mirror()?))?;
         check_not_paused(&mirror.stored)?;
-        mirror.stored.state = MirrorState::Mirroring;
+        let was_stopped = std::mem::replace(&mut mirror.stored.state, MirrorState::Mirroring) == MirrorState::Stopped;
         self.for_each(named, |topic, asked| topics::reverse(image, &mirror, topic, asked, may_truncate, now_ms));
         if !self.records.is_empty() {
+            // This cluster is a copy again, which must also get the topics that it has deleted during the failover.
+            let name = &mirror.stored.name;
+            let moved = image.mirrors().moved_topics(name).filter(|_| was_stopped);
+            self.records.extend(moved.map(|topic| moved_record(name, topic, false).into()));
             self.records.extend(jump_record(self.context));
         }
         if self.results.iter().any(|result| result.error_code == 0) {

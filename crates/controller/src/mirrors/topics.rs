@@ -1,5 +1,6 @@
 //! Makes topics follow a source, and keeps their partitions, epochs and settings in step with it.
 
+use dohle_config::TopicConfig;
 use dohle_metadata::mirrors::{EPOCH_DISTANCE, MirrorTopic, moved_record};
 use dohle_metadata::{ConfigResource, Image, TopicImage};
 use dohle_model::{LeaderEpoch, TopicId, Uuid};
@@ -8,7 +9,7 @@ use dohle_protocol::messages::alter_mirror_request::AlteredTopic;
 use dohle_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
 use dohle_protocol::messages::update_mirror_request::{CopiedConfig, CopiedTopic};
-use dohle_protocol::mirrors::{MirrorSeverity, MirrorState, is_repartition_topic};
+use dohle_protocol::mirrors::{MirrorSeverity, MirrorState};
 use dohle_protocol::records::metadata::MetadataRecord;
 
 use super::states::{raising_record, set_read_only, topic_record};
@@ -153,9 +154,13 @@ pub(super) fn configure(context: &Context<'_>, mirror: &Mirror, topic: &str, con
     if !configs.iter().all(|config| mirror.config.copies_topic_config(&config.name)) {
         return Err(invalid("The mirror excludes this setting."));
     }
-    // A coordinator of release 0.2.0 would replace the retention of a reversed topic.
+    // A coordinator of release 0.2.0 would shorten the retention of a reversed topic.
     let entry = context.image.topic(topic).and_then(|topic| context.image.mirrors().topic(topic.id));
-    let configs = configs.iter().filter(|config| !entry.is_some_and(|entry| entry.keeps_setting(&config.name)));
+    let own = TopicConfig::resolve(&context.config.topic_defaults, &context.image.topic_overrides(&topic.into()));
+    let configs = configs.iter().filter(|CopiedConfig { name, value }| {
+        !entry.is_some_and(|entry| entry.keeps_setting(name))
+            || value.as_ref().is_some_and(|value| own.compare_retention(name, value).is_gt())
+    });
     let values = configs.map(|config| (config.name.clone(), config.value.clone())).collect();
     checked_records(context, &ConfigResource::Topic(topic.into()), values)
 }
@@ -194,7 +199,7 @@ pub(super) fn reverse(
     let entry = new_entry(mirror, &topic.name, source, now_ms)?;
     let complete_at_ms = asked.stopped_at_ms.min(now_ms);
     // This cluster may have a longer history than the other one.
-    let has_own_retention = entry.has_own_retention || !(asked.follows_retention || is_repartition_topic(&topic.name));
+    let has_own_retention = entry.has_own_retention || !asked.follows_retention;
     let entry = MirrorTopic { complete_at_ms, may_truncate, is_reversed: true, has_own_retention, ..entry };
     records.push(raising_record(topic.id, &entry));
     if image.mirrors().has_moved(&mirror.stored.name, &topic.name) {

@@ -3,7 +3,11 @@
 //! A client may have committed a later offset here: its group has moved first, or it is a trial reader with the id of
 //! a group in production. Only a later change at the source shows which, so that offset stays until then.
 
+use std::collections::BTreeSet;
+
+use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::sync_mirror_response::OwnOffset;
 use dohle_protocol::mirrors::AHEAD_OF_SOURCE;
 
 use crate::cluster_view::TopicFilter;
@@ -22,6 +26,22 @@ pub(crate) struct CopiedCommit {
 }
 
 impl OffsetManager {
+    /// The offsets in these topics that no mirror has copied.
+    pub(crate) fn own(&self, topics: &BTreeSet<TopicId>) -> Vec<OwnOffset> {
+        let mut found = Vec::new();
+        for (group_id, offsets) in self.committed.groups() {
+            let all = offsets.topics().flat_map(|(_, partitions)| partitions);
+            for (index, own) in all.filter(|(_, it)| !it.is_copied && topics.contains(&TopicId(it.topic_id))) {
+                found.push(OwnOffset {
+                    group_id: group_id.to_string(),
+                    topic_id: own.topic_id,
+                    partition_index: *index,
+                });
+            }
+        }
+        found
+    }
+
     /// Commits the offsets that differ, and renews those that are halfway to their expiry. A negative one is deleted.
     pub(crate) fn copy(
         &self,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
-use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, Truncations};
 use futures_util::future::{join, join_all};
 
@@ -50,6 +50,17 @@ impl GroupCoordinator {
         codes.extend(shards.into_iter().flatten().chain(shares));
         let refused = codes.into_iter().filter(|(_, code)| *code != ErrorCode::None);
         refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
+    }
+
+    /// The offsets that clients have committed in these topics.
+    ///
+    /// # Errors
+    /// If a shard is loading, or has just moved.
+    pub async fn own_offsets(&self, topics: BTreeSet<TopicId>) -> Result<Vec<OwnOffset>, ErrorCode> {
+        let topics = Arc::new(topics);
+        let shards =
+            self.0.runtime.request_all(|responder| GroupRequest::OwnOffsets(Arc::clone(&topics), responder)).await;
+        Ok(shards.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.error_code())?.concat())
     }
 
     /// Removes the expired offsets of mirror topics. All that the source has in them must just have been copied.
@@ -109,7 +120,7 @@ impl GroupCoordinator {
         ids.into_iter().zip(codes).collect()
     }
 
-    /// Nothing tells when a start offset was stored, or by whom. So it goes back only if the copy overrides all times.
+    /// Nothing tells when a share partition was stored, or by whom. So it goes back only if the copy overrides all times.
     async fn copy_start_offsets(
         &self,
         CopiedCommit { commit, overrides_before_ms }: CopiedCommit,
@@ -127,14 +138,17 @@ impl GroupCoordinator {
                 offset: copied.offset,
             }));
         }
-        let reads: Vec<_> = starts.iter().map(|start| persister.start_offset(&group_id, start.partition)).collect();
+        let reads: Vec<_> = starts.iter().map(|start| persister.progress(&group_id, start.partition)).collect();
         let (stored, mut changed) = (join_all(reads).await, Vec::new());
         let mut outcome = Ok(());
         for (start, stored) in starts.into_iter().zip(stored) {
-            let (stored, is_initialized) = (stored?, initialized.binary_search(&start.partition).is_ok());
-            if is_initialized && (0..stored).contains(&start.offset) && !overridden.contains(&start.partition.0) {
+            let ((stored, complete_count), is_initialized) =
+                (stored?, initialized.binary_search(&start.partition).is_ok());
+            // Acknowledgements do not always move the stored start offset.
+            let is_ahead = start.offset >= 0 && (stored, complete_count.max(0)) > (start.offset, 0);
+            if is_initialized && is_ahead && !overridden.contains(&start.partition.0) {
                 outcome = Err(AHEAD_OF_SOURCE.into());
-            } else if stored != start.offset || !is_initialized {
+            } else if stored != start.offset || is_ahead || !is_initialized {
                 changed.push(start);
             }
         }

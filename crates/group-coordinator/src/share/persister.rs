@@ -32,12 +32,13 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         partition: (TopicId, PartitionIndex),
     ) -> impl Future<Output = Result<i32, GroupError>> + Send;
 
-    /// Reads the start offset of a share partition, which is -1 if it has none.
-    fn start_offset(
+    /// Reads the start offset of a share partition, and the number of finished records from there on. Each is -1 if
+    /// it is unknown.
+    fn progress(
         &self,
         group_id: &Arc<str>,
         partition: (TopicId, PartitionIndex),
-    ) -> impl Future<Output = Result<i64, GroupError>> + Send;
+    ) -> impl Future<Output = Result<(i64, i32), GroupError>> + Send;
 
     /// Deletes the state of a share partition. Succeeds if there is none.
     fn delete_state(

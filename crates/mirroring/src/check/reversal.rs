@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dohle_config::TopicConfig;
+use dohle_metadata::mirrors::RETENTION_LIMITS;
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::messages::check_mirror_response::ReversiblePartition;
 pub(super) use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
@@ -13,7 +14,7 @@ use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
 use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use dohle_protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochRequest};
 use dohle_protocol::mirrors::MirrorSeverity::Warning;
-use dohle_protocol::mirrors::{MirrorState, UNKNOWN_OFFSET};
+use dohle_protocol::mirrors::{MirrorState, UNKNOWN_OFFSET, is_repartition_topic};
 
 use super::formats::{FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_FETCH, fetch_topic, log_starts};
 use super::report::{StepError, require_success};
@@ -163,13 +164,13 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
     starts.filter(|start| *start < end.offset).min().unwrap_or(-1)
 }
 
-/// A reversed topic keeps its limits of retention, and gets the other cluster's `cleanup.policy`.
+/// A reversed topic keeps the higher limits of retention, and gets the other cluster's `cleanup.policy`.
 pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
     let Check { here, source, report, .. } = check;
     let mut differing = Vec::new();
     for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let asked = request(TOPIC_RESOURCE, &names, &[CLEANUP_POLICY, "retention.ms", "retention.bytes"]);
+        let asked = request(TOPIC_RESOURCE, &names, &[&[CLEANUP_POLICY][..], &RETENTION_LIMITS].concat());
         let described = source.ask(None, &asked).await?.results;
         for topic in topics {
             let there =
@@ -185,13 +186,14 @@ pub(super) async fn compare_retention(check: &Check, reversible: &mut [Reversibl
                 policy.clone_into(&mut topic.new_cleanup_policy);
             }
             topic.is_compacted = own.cleanup_policy.compact;
-            let differs = |name, own: i64| value(there, name).is_some_and(|there| there != own.to_string());
-            if differs("retention.ms", own.retention_ms) || differs("retention.bytes", own.retention_bytes) {
+            topic.is_repartition_topic = is_repartition_topic(&topic.name, own.segment_bytes);
+            let is_lower = |name| value(there, name).is_some_and(|there| own.compare_retention(name, there).is_lt());
+            if RETENTION_LIMITS.into_iter().any(is_lower) && !topic.is_repartition_topic {
                 differing.push(topic.name.clone());
             }
         }
     }
     let remedy = "They keep the limits that they have here, unless you add --follow-retention.";
-    report.add_list(Warning, "These topics have another retention in the other cluster", &differing, remedy);
+    report.add_list(Warning, "These topics have a shorter retention in the other cluster", &differing, remedy);
     Ok(())
 }

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 
 use dohle_model::TopicName;
 
-use super::ends::SourceEnds;
 use super::groups::{SourceGroups, SourceOffset};
 
 /// The offsets of one group in one topic.
 #[derive(Debug)]
 struct Reading {
-    /// By partition: the offset that the source has told, and the one that was copied.
-    offsets: BTreeMap<i32, (i64, i64)>,
+    /// By partition.
+    offsets: BTreeMap<i32, i64>,
     /// When the last reading with these offsets began, in milliseconds since 1970.
     read_at_ms: i64,
     /// They have changed after this time. It is 0 if they have not changed since the first reading.
@@ -27,8 +26,8 @@ struct Reading {
 pub(super) struct SourceChanges(BTreeMap<String, BTreeMap<TopicName, Reading>>);
 
 impl SourceChanges {
-    /// Completes a reading that has begun at `read_at_ms`, after `ends` were read.
-    pub(super) fn note(&mut self, read: &mut SourceGroups, ends: Option<&SourceEnds>, read_at_ms: i64) {
+    /// Completes a reading that has begun at `read_at_ms`.
+    pub(super) fn note(&mut self, read: &mut SourceGroups, read_at_ms: i64) {
         if read.gaps.is_empty() {
             self.0.retain(|id, _| read.groups.contains_key(id));
         }
@@ -37,12 +36,8 @@ impl SourceChanges {
             if group.problem.is_none() {
                 readings.retain(|name, _| group.offsets.contains_key(name) || group.pending_topics.contains(name));
             }
-            for (name, offsets) in &mut group.offsets {
-                let end_of = |it: &SourceOffset| {
-                    let end = ends?.topics.get(name)?.ends.get(usize::try_from(it.partition).ok()?)?;
-                    Some(end.as_ref().ok()?.offset).filter(|_| it.is_drained && group.is_empty == Some(true))
-                };
-                let reading = Reading::after(readings.remove(name), offsets, end_of, read_at_ms);
+            for (name, offsets) in &group.offsets {
+                let reading = Reading::after(readings.remove(name), offsets, read_at_ms);
                 let overrides_before_ms = match group.is_share_group {
                     true if reading.is_rewound => i64::MAX,
                     _ => reading.changed_after_ms,
@@ -60,31 +55,15 @@ impl SourceChanges {
 }
 
 impl Reading {
-    /// Also raises the start offsets of a share group to the ends that it has finished. Kafka stores a start offset
-    /// only with the next acknowledgement, so the last jobs always lie beyond it.
-    fn after(
-        earlier: Option<Self>,
-        offsets: &mut [SourceOffset],
-        finished_end: impl Fn(&SourceOffset) -> Option<i64>,
-        read_at_ms: i64,
-    ) -> Self {
-        let mut reading = Self { offsets: BTreeMap::new(), read_at_ms, changed_after_ms: 0, is_rewound: false };
-        if let Some(earlier) = &earlier {
-            (reading.changed_after_ms, reading.is_rewound) = (earlier.changed_after_ms, earlier.is_rewound);
-        }
-        for source in offsets {
-            let (told, finished) = (source.offset, finished_end(source));
-            match earlier.as_ref().and_then(|it| Some((it.read_at_ms, *it.offsets.get(&source.partition)?))) {
-                Some((_, (before, copied))) if before == told => source.offset = copied,
-                Some((earlier_ms, (_, copied))) => {
-                    reading.changed_after_ms = earlier_ms;
-                    reading.is_rewound |= told < copied;
-                }
-                None => {}
-            }
-            source.offset = source.offset.max(finished.unwrap_or(told));
-            reading.offsets.insert(source.partition, (told, source.offset));
-        }
-        reading
+    fn after(earlier: Option<Self>, offsets: &[SourceOffset], read_at_ms: i64) -> Self {
+        let offsets: BTreeMap<_, _> = offsets.iter().map(|it| (it.partition, it.offset)).collect();
+        let Some(earlier) = earlier else {
+            return Self { offsets, read_at_ms, changed_after_ms: 0, is_rewound: false };
+        };
+        let mut pairs = offsets.iter().filter_map(|(partition, now)| Some((earlier.offsets.get(partition)?, now)));
+        let has_changed = pairs.clone().any(|(before, now)| before != now);
+        let changed_after_ms = if has_changed { earlier.read_at_ms } else { earlier.changed_after_ms };
+        let is_rewound = earlier.is_rewound || pairs.any(|(before, now)| now < before);
+        Self { offsets, read_at_ms, changed_after_ms, is_rewound }
     }
 }

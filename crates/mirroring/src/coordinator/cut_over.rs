@@ -11,10 +11,12 @@ use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorSeverity, MirrorState};
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::deletions::deletion;
 use super::ends::{EndKind, SourceEnds};
 use super::groups::SourceGroups;
 use super::obstacles::Selection;
 use super::offsets::{explain, is_at_work_here};
+use super::own_offsets::OwnOffsets;
 use super::progress::Progress;
 use super::status::group_warning;
 use super::{Coordinator, POLL_INTERVAL};
@@ -165,9 +167,9 @@ impl Attempt<'_> {
     async fn run(&mut self, quiet_time: Duration) -> Result<(), Obstacles> {
         let (coordinator, selection) = (self.coordinator, self.selection);
         require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
-        // A share group without lag has finished the records before these ends.
-        coordinator.read_ends(EndKind::HighWatermark).await?;
-        let groups = coordinator.read_groups(true).await?;
+        let finished = coordinator.read_ends(EndKind::HighWatermark).await?;
+        let mut groups = coordinator.read_groups(true).await?;
+        selection.finish_share_groups(&mut groups, &finished);
         let ends = coordinator.read_ends(EndKind::LogEnd).await?;
         let quiet_since = Instant::now();
         self.await_records(&groups, &ends).await?;
@@ -177,9 +179,11 @@ impl Attempt<'_> {
         self.delays = vec!["The time was over before the source had been quiet for long enough.".to_owned()];
         sleep_until(quiet_since + quiet_time).await;
         self.delays.clear();
-        let later = coordinator.read_groups(true).await?;
+        let mut later = coordinator.read_groups(true).await?;
+        selection.finish_share_groups(&mut later, &finished);
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
         self.warnings = selection.unfinished_share_groups(&later).take(OBSTACLES_MAX).collect();
+        self.undo_trials(later).await?;
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)
@@ -231,24 +235,76 @@ impl Attempt<'_> {
         require_none(findings.into_iter().filter(is_obstacle).map(|finding| finding.message).collect())
     }
 
-    /// The offsets also wait for the topics that stay mirrored, which may have the output of these groups.
-    async fn copy_offsets(&mut self, mut groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
-        let (coordinator, selection) = (self.coordinator, self.selection);
-        for (id, group) in groups.groups.iter_mut().filter(|(id, _)| self.copied_groups.matches(id)) {
-            if self.kept_groups.matches(id) {
-                self.needs_choice = true;
-                return Err(Obstacles(vec![
-                    group_warning(id, "matches both --keep-offsets and --copy-offsets").message,
-                ]));
-            }
-            let selected =
-                group.overrides_before_ms.iter_mut().filter(|(name, _)| selection.topics.contains_key(*name));
-            selected.for_each(|(_, before_ms)| *before_ms = i64::MAX);
+    /// Copies the offsets, except where a group has read further here. Each such group needs a choice.
+    async fn copy_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
+        if let Some(id) = groups.groups.keys().find(|id| self.copied_groups.matches(id) && self.kept_groups.matches(id))
+        {
+            self.needs_choice = true;
+            return Err(Obstacles(vec![group_warning(id, "matches both --keep-offsets and --copy-offsets").message]));
         }
+        let (groups, mut refused) = self.commit_offsets(groups).await?;
+        for id in self.offsets_only_here(&groups).await?.into_keys() {
+            refused.entry(id).or_insert(AHEAD_OF_SOURCE);
+        }
+        self.require_settled(refused).map(|()| groups)
+    }
+
+    /// Gives the groups of `--copy-offsets` exactly those of the source. That comes last, because it cannot be undone.
+    async fn undo_trials(&mut self, mut groups: SourceGroups) -> Result<(), Obstacles> {
+        if !groups.groups.keys().any(|id| self.copied_groups.matches(id)) {
+            return Ok(());
+        }
+        for (_, group) in groups.groups.iter_mut().filter(|(id, _)| self.copied_groups.matches(id)) {
+            let times = group.overrides_before_ms.iter_mut();
+            times.filter(|(name, _)| self.selection.topics.contains_key(*name)).for_each(|(_, it)| *it = i64::MAX);
+        }
+        let (groups, mut refused) = self.commit_offsets(groups).await?;
+        let mut own = self.offsets_only_here(&groups).await?;
+        own.retain(|id, _| self.copied_groups.matches(id));
+        let deletions = own.into_iter().map(|(id, partitions)| deletion(id, false, &partitions, i64::MAX)).collect();
+        let _history = self.coordinator.history.lock().await;
+        let metadata_offset = self.coordinator.local.broker.image.load().metadata_offset();
+        refused.extend(self.coordinator.send_offsets(deletions, metadata_offset).await);
+        self.require_settled(refused)
+    }
+
+    fn require_settled(&mut self, mut refused: BTreeMap<String, ErrorCode>) -> Result<(), Obstacles> {
+        refused.retain(|id, code| {
+            let is_kept = is_at_work_here(*code) && self.kept_groups.matches(id);
+            !(is_kept || (*code == AHEAD_OF_SOURCE && self.copied_groups.matches(id)))
+        });
+        self.needs_choice = refused.values().any(|code| *code == AHEAD_OF_SOURCE);
+        require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())
+    }
+
+    /// The selected partitions in which groups of the source have committed here, and have no offset there.
+    async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
+        let own = self.coordinator.own_offsets(&self.selection.ids()).await;
+        let mut own = own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))?;
+        own.retain(|id, partitions| {
+            let Some(group) = read.groups.get(id).filter(|group| !group.is_share_group) else { return false };
+            for (name, offsets) in &group.offsets {
+                let Some(topic) = self.selection.topics.get(name) else { continue };
+                for offset in offsets {
+                    partitions.remove(&(topic.0, offset.partition));
+                }
+            }
+            !partitions.is_empty()
+        });
+        Ok(own)
+    }
+
+    /// Also returns the refusals of the groups that use the selected topics. The offsets wait for the topics that stay
+    /// mirrored, too, which may have the output of these groups.
+    async fn commit_offsets(
+        &mut self,
+        groups: SourceGroups,
+    ) -> Result<(SourceGroups, BTreeMap<String, ErrorCode>), Obstacles> {
+        let (coordinator, selection) = (self.coordinator, self.selection);
         let ids = BTreeSet::from_iter(selection.ids());
         let has_copies = coordinator.history.lock().await.copied.topics().any(|id| ids.contains(&id));
         if !has_copies && !groups.groups.values().any(|group| selection.is_used_by(group)) {
-            return Ok(groups);
+            return Ok((groups, BTreeMap::new()));
         }
         let mut snapshot = coordinator.snapshot_of(groups).await?;
         let copy = coordinator.until_reached(&mut snapshot, |finding| self.delays = vec![finding.message]).await;
@@ -257,15 +313,7 @@ impl Attempt<'_> {
         };
         self.delays = vec!["The time was over before the offsets were committed here.".to_owned()];
         let mut refused = coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
-        let is_needed = |id: &String| snapshot.groups.groups.get(id).is_none_or(|group| selection.is_used_by(group));
-        // A group that was given the source's offsets can only be ahead in other topics.
-        let is_settled = |id: &str, code| {
-            (is_at_work_here(code) && self.kept_groups.matches(id))
-                || (code == AHEAD_OF_SOURCE && self.copied_groups.matches(id))
-        };
-        refused.retain(|id, code| is_needed(id) && !is_settled(id, *code));
-        self.needs_choice = refused.values().any(|code| *code == AHEAD_OF_SOURCE);
-        require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())?;
-        Ok(snapshot.groups)
+        refused.retain(|id, _| snapshot.groups.groups.get(id).is_none_or(|group| selection.is_used_by(group)));
+        Ok((snapshot.groups, refused))
     }
 }

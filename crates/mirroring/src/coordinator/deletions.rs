@@ -12,6 +12,23 @@ use super::snapshot::OffsetCopy;
 /// Stands for the deletion of an offset.
 const NO_OFFSET: i64 = -1;
 
+/// Deletes the offsets of a group in these partitions, unless a client has committed them here since a time.
+pub(super) fn deletion(
+    group_id: String,
+    is_share_group: bool,
+    partitions: &BTreeSet<(Uuid, i32)>,
+    overrides_before_ms: i64,
+) -> CopiedGroup {
+    let offsets = partitions.iter().map(|&(topic_id, partition_index)| CopiedOffset {
+        topic_id,
+        partition_index,
+        offset: NO_OFFSET,
+        overrides_before_ms,
+        ..Default::default()
+    });
+    CopiedGroup { group_id, is_share_group, offsets: offsets.collect() }
+}
+
 /// The partitions with copied offsets, by the id of the group and whether it is a share group.
 #[derive(Debug, Default)]
 pub(super) struct CopiedPartitions(BTreeMap<(String, bool), BTreeSet<(Uuid, i32)>>);
@@ -38,15 +55,7 @@ impl CopiedPartitions {
         deleted.retain(|(group_id, is_share_group), partitions| {
             partitions.retain(|(id, _)| copy.whole_topics.contains(&TopicId(*id)));
             if !partitions.is_empty() {
-                let deletion = |&(topic_id, partition_index)| CopiedOffset {
-                    topic_id,
-                    partition_index,
-                    offset: NO_OFFSET,
-                    overrides_before_ms: 0,
-                    ..Default::default()
-                };
-                let offsets = partitions.iter().map(deletion).collect();
-                copy.groups.push(CopiedGroup { group_id: group_id.clone(), is_share_group: *is_share_group, offsets });
+                copy.groups.push(deletion(group_id.clone(), *is_share_group, partitions, 0));
             }
             !partitions.is_empty()
         });

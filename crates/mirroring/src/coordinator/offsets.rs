@@ -53,7 +53,12 @@ impl Coordinator {
 
     /// Returns `None` unless all offsets were copied. The status has the reasons.
     async fn copy_snapshot(&self) -> Option<()> {
-        let groups = self.read_groups(false).await.ok()?;
+        let Ok(groups) = self.read_groups(false).await else {
+            if self.history.lock().await.read_at.is_none() {
+                self.report_own_offsets().await;
+            }
+            return None;
+        };
         let mut snapshot = self.snapshot_of(groups).await.ok()?;
         let waiting_since = Instant::now();
         let on_wait = |finding| {
@@ -152,7 +157,11 @@ impl Coordinator {
     }
 
     /// Returns the errors by group.
-    async fn send_offsets(&self, mut groups: Vec<CopiedGroup>, metadata_offset: i64) -> BTreeMap<String, ErrorCode> {
+    pub(super) async fn send_offsets(
+        &self,
+        mut groups: Vec<CopiedGroup>,
+        metadata_offset: i64,
+    ) -> BTreeMap<String, ErrorCode> {
         let copy_number = self.local.broker.copy_count.fetch_add(1, Ordering::Relaxed);
         let header = SyncMirrorRequest { metadata_offset, copy_number, ..Default::default() };
         let (started_at, mut refused) = (Instant::now(), BTreeMap::new());
@@ -223,8 +232,8 @@ pub(super) fn is_at_work_here(code: ErrorCode) -> bool {
 pub(super) fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
     let reason = match code {
         AHEAD_OF_SOURCE => {
-            "it has read further in this cluster. If it has moved, stop the mirror with --keep-offsets. If that was a \
-             trial, use --copy-offsets"
+            "it has read further in this cluster. If it has moved, cut over with --keep-offsets. If that was a \
+             trial, cut over with --copy-offsets, or reset its offsets after a failover"
         }
         ErrorCode::NonEmptyGroup => "it has members in this cluster",
         ErrorCode::GroupIdNotFound => "a group of another type has its id here. Delete that, or set groups.exclude",

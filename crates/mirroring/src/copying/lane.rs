@@ -4,9 +4,10 @@
 mod appending;
 mod comparing;
 mod pacing;
+mod probing;
 mod skipping;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -118,6 +119,8 @@ pub(super) struct Lane {
     by_source_id: BTreeMap<TopicId, TopicId>,
     /// The partitions outside the session, with the time of their next attempt.
     waiting: BTreeMap<PartitionKey, Instant>,
+    /// The partitions that may have caused a response which was too large.
+    suspects: BTreeSet<PartitionKey>,
     /// With the size that each partition asks for.
     session: FetchSession<(LeaderEpoch, Offset, i32)>,
     /// Whether partitions have left the session since the last fetch, which the source does not know yet.
@@ -136,7 +139,7 @@ impl Lane {
         leader: BrokerId,
         assignment: watch::Receiver<Assignment>,
     ) -> Self {
-        let (partitions, by_name, by_source_id, waiting, session) = Default::default();
+        let (partitions, by_name, by_source_id, waiting, suspects, session) = Default::default();
         let swept_at = Instant::now();
         Self {
             shared,
@@ -147,6 +150,7 @@ impl Lane {
             by_name,
             by_source_id,
             waiting,
+            suspects,
             session,
             has_departures: false,
             fetches: 0,
@@ -166,6 +170,9 @@ impl Lane {
             }
             self.follow_assignment();
             self.report(&error.to_string());
+            if matches!(error, SourceError::TooLarge(_)) {
+                self.suspects = self.partitions.keys().copied().collect();
+            }
             for (key, partition) in &mut self.partitions {
                 partition.cursor = None;
                 self.session.set_position(*key, None);
@@ -197,6 +204,7 @@ impl Lane {
             held.into_iter().for_each(|key| self.settle(key, Ok(()), now));
             if !unchecked.is_empty() {
                 self.compare(&connection, &unchecked).await?;
+                self.probe(&unchecked).await?;
             }
             let next = self.waiting.values().copied().fold(Instant::now() + WAIT_MAX, Instant::min);
             if !self.session.is_empty() {
@@ -256,6 +264,14 @@ impl Lane {
         first.map(|it| (it.led.partition.topic_partition().topic.to_string(), it.source_topic_id.0)).unwrap_or_default()
     }
 
+    fn has_topic_ids(&self) -> bool {
+        !self.by_source_id.contains_key(&TopicId(Uuid::default()))
+    }
+
+    fn fetch_version_max(&self) -> i16 {
+        if self.has_topic_ids() { i16::MAX } else { FETCH_BY_NAME_MAX }
+    }
+
     fn fetch_request(&mut self, until: Instant) -> FetchRequest {
         let (config, shared) = (self.source.config(), &self.shared);
         let lanes = shared.lane_count.load(Ordering::Relaxed) * shared.image.load().mirrors().all().count().max(1);
@@ -292,9 +308,9 @@ impl Lane {
         if let Some(at) = self.shared.rate.blocked_until() {
             sleep_until(at).await;
         }
-        let has_ids = !self.by_source_id.contains_key(&TopicId(Uuid::default()));
+        let has_ids = self.has_topic_ids();
         let (request, sent_at) = (self.fetch_request(until), Instant::now());
-        let response = connection.request_at_most(if has_ids { i16::MAX } else { FETCH_BY_NAME_MAX }, &request).await?;
+        let response = connection.request_at_most(self.fetch_version_max(), &request).await?;
         (self.fetches, self.has_departures) = (self.fetches + 1, false);
         // Otherwise, a partition that the response leaves out has not changed.
         let is_refused =

@@ -265,6 +265,14 @@ impl Round<'_> {
         let staying = source.iter().filter(is_for_topics).filter(is_staying_grant).map(Names::of);
         let staying: BTreeSet<_> = staying.filter(takes_new_acls).collect();
         let parts_of_denials: BTreeSet<_> = parts.union(&staying).copied().collect();
+        let revoked = copied.iter().filter(is_for_topics).filter(|acl| !is_denial(acl) && !present.contains(acl));
+        let revoked_names: BTreeSet<_> = revoked.clone().map(Names::of).collect();
+        let revoked: BTreeSet<_> = revoked.collect();
+        // A wider grant would bring back what an operator has removed.
+        let restores = |acl: &Acl| {
+            let mut parts = Names::of(acl).select(&revoked_names).filter(|part| *part != Names::of(acl));
+            !present.contains(acl) && parts.any(|part| revoked.contains(&part.narrow(acl)))
+        };
         for acl in source.iter().filter(is_for_topics) {
             let names = Names::of(acl);
             let is_within_grants = names.has_prefix_in(&own) || names.has_prefix_in(&staying);
@@ -276,7 +284,7 @@ impl Round<'_> {
                 let copy = MirrorCopy::Acl(acl.clone());
                 self.findings.add(Note, format!("The {copy} also covers topics that were created here."));
             }
-            if is_kept || (fits && takes_new_acls(&names)) {
+            if is_kept || (fits && takes_new_acls(&names) && !restores(acl)) {
                 wanted.insert(acl.clone())?;
                 // Otherwise an original would outlast its removal in the other cluster. One for `*` stays, because
                 // operators need it for the next topic that they create here.
@@ -287,7 +295,8 @@ impl Round<'_> {
                 }
                 continue;
             }
-            names.select(parts).try_for_each(|part| wanted.insert(part.narrow(acl)))?;
+            let narrowed = names.select(parts).map(|part| part.narrow(acl));
+            narrowed.filter(|part| !restores(part)).try_for_each(|part| wanted.insert(part))?;
             if !names.includes_any(parts) {
                 self.findings.add(Note, "ACLs for topics that do not follow the source are left out.");
             } else if names.is_prefix {
@@ -305,7 +314,25 @@ impl Round<'_> {
                 wanted.insert(denial.clone())?;
             }
         }
+        self.want_moved_prefixes(copied, topics, wanted)?;
         self.want_parts_of_removed_acls(copied, topics, wanted)
+    }
+
+    /// A prefix of which nothing follows the source any more belongs to this cluster. A grant is still narrowed if a
+    /// denial that limits it goes.
+    fn want_moved_prefixes(
+        &self,
+        copied: &BTreeSet<Acl>,
+        topics: &Topics<'_>,
+        wanted: &mut WantedAcls<'_>,
+    ) -> Result<(), SyncError> {
+        let present = copied.iter().filter(is_for_topics).filter(|acl| self.target.image.acls().contains(acl));
+        let (denials, grants): (Vec<_>, Vec<_>) = present.partition(|acl| is_denial(acl));
+        let has_moved = |acl: &&Acl| topics.has_moved(acl) && !Names::of(acl).includes_any(&topics.mirrored);
+        denials.iter().copied().filter(has_moved).try_for_each(|acl| wanted.insert(acl.clone()))?;
+        let going: BTreeSet<_> = denials.into_iter().filter(|acl| !wanted.acls.contains(acl)).map(Names::of).collect();
+        let keeps_limits = |acl: &&Acl| !Names::of(acl).includes_any(&going) && !Names::of(acl).has_prefix_in(&going);
+        grants.into_iter().filter(has_moved).filter(keeps_limits).try_for_each(|acl| wanted.insert(acl.clone()))
     }
 
     /// Where a copied ACL goes, the topics that do not follow the source get one of their own if they depend on it.

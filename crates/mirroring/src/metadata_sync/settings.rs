@@ -41,8 +41,20 @@ impl Round<'_> {
             self.findings.add(Warning, format!("The source does not tell {name} of some topics, so it is not copied."));
         }
         for (name, (value, origin)) in described {
-            if entry.is_some_and(|it| it.keeps_setting(&name)) || !self.is_copied(topic, &name, &value, origin) {
+            if !self.is_copied(topic, &name, &value, origin) {
                 continue;
+            }
+            if entry.is_some_and(|it| it.keeps_setting(&name)) {
+                let order =
+                    TopicConfig::resolve(&self.target.config.topic_defaults, &stored).compare_retention(&name, &value);
+                if order.is_lt() {
+                    let message =
+                        format!("The reversed topic {topic} keeps its {name}, because the source has a lower one.");
+                    self.findings.add_for_topic(Note, topic, message);
+                }
+                if order.is_le() {
+                    continue;
+                }
             }
             let is_needed = origin == ConfigSource::Topic.code()
                 || RETENTION_SETTINGS.contains(&name.as_str())

@@ -9,21 +9,24 @@ use dohle_controller::{Controller, ControllerSettings, Requester};
 use dohle_metadata::features::{DOHLE_VERSION, METADATA_VERSION, READABLE_RECORDS};
 use dohle_metadata::{Image, MirrorCopy};
 use dohle_model::{BrokerId, TopicId, Uuid};
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_client_quotas_request as altered;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::create_topics_request::CreatableTopic;
+use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use dohle_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use dohle_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use dohle_protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedTopic};
 use dohle_protocol::messages::metadata_response::MetadataResponseTopic;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
-use dohle_protocol::messages::sync_mirror_response::RefusedGroup;
+use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::messages::update_mirror_request::ChangedCopy;
 use dohle_protocol::messages::{
-    AlterClientQuotasRequest, AlterMirrorRequest, CreateAclsRequest, CreateTopicsRequest, DescribeMirrorsResponse,
-    MetadataResponse, SyncMirrorRequest, SyncMirrorResponse, UpdateMirrorRequest, UpdateMirrorResponse,
+    AlterClientQuotasRequest, AlterMirrorRequest, CreateAclsRequest, CreateTopicsRequest, DeleteAclsRequest,
+    DeleteTopicsRequest, DescribeMirrorsResponse, MetadataResponse, SyncMirrorRequest, SyncMirrorResponse,
+    UpdateMirrorRequest, UpdateMirrorResponse,
 };
 use dohle_protocol::mirrors::{MirrorOperation, MirrorSeverity};
 use dohle_protocol::records::metadata::register_broker_record::BrokerFeature;
@@ -143,6 +146,10 @@ impl Destination for Cluster {
     }
 
     fn copy_offsets(&self, _: Vec<CopiedGroup>, _: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>> {
+        unreachable!()
+    }
+
+    fn own_offsets(&self, _: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
         unreachable!()
     }
 
@@ -398,6 +405,28 @@ fn new_topic_is_never_left_without_acls_where_that_opens_it() {
 }
 
 #[test]
+fn part_that_an_operator_has_removed_does_not_return_within_the_whole() {
+    let (cluster, source) = (Cluster::new(&[]), source(&["one", "other"], &["allow eve read topic o~"]));
+    cluster.create_own_topic();
+    cluster.settle(&source);
+    let filter = DeleteAclsFilter {
+        resource_type_filter: ResourceType::Topic.code(),
+        resource_name_filter: Some("other".to_owned()),
+        pattern_type_filter: PatternType::Literal.code(),
+        principal_filter: None,
+        host_filter: None,
+        operation: Operation::Read.code(),
+        permission_type: Permission::Allow.code(),
+    };
+    cluster.controller.lock().delete_acls(&DeleteAclsRequest { filters: vec![filter] });
+    let deletion = DeleteTopicsRequest { topic_names: vec!["own".to_owned()], ..Default::default() };
+    cluster.controller.lock().delete_topics(&deletion, &Requester::Node, Duration::ZERO);
+    assert!(cluster.image().topic("own").is_none());
+    cluster.settle(&source);
+    cluster.assert_acls(&["allow eve read topic one"]);
+}
+
+#[test]
 fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
     let (cluster, grants) = (Cluster::new(&[]), ["allow bob read topic o~", "allow eve read topic *"]);
     cluster.settle(&source(&["a", "other"], &grants));
@@ -409,7 +438,7 @@ fn team_that_has_moved_keeps_its_rights_on_the_topics_that_it_creates() {
     cluster.settle(&source(&["a", "other"], &grants));
     cluster.assert_acls(&narrowed);
     cluster.settle(&source(&["a", "other"], &[]));
-    cluster.assert_acls(&["allow bob read topic other", "allow bob read topic own", "allow eve read topic other"]);
+    cluster.assert_acls(&[grants[0], "allow eve read topic other"]);
 }
 
 #[test]
@@ -423,8 +452,8 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
     cluster.settle(&source(&["a", "other"], &acls));
     assert!(cluster.image().acls().contains(&acl("deny eve read topic o~")));
     cluster.settle(&source(&["a", "other"], &[]));
-    let own = ["allow * read topic own", "deny eve read topic own"];
-    cluster.assert_acls(&[own, ["allow * read topic other", "deny eve read topic other"]].concat());
+    let own = ["allow * read topic own", "deny eve read topic own", "deny eve read topic o~"];
+    cluster.assert_acls(&[&own[..], &["allow * read topic other", "deny eve read topic other"]].concat());
 }
 
 #[test]

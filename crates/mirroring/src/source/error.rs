@@ -28,6 +28,9 @@ pub enum SourceError {
     /// The response cannot be decoded, or exceeds a limit.
     #[error("a response of the source cannot be used: {0}")]
     Malformed(String),
+    /// The response has more bytes than this node ever takes, and has ended its connection.
+    #[error("{0}")]
+    TooLarge(String),
     /// The response has this error code.
     #[error("the source answers {}", error_name(*.0))]
     Refused(i16),
@@ -67,6 +70,9 @@ impl SourceError {
             CallError::Malformed(_) => Self::Malformed(format!("{address}: {reason}")),
             CallError::Closed(cause) if cause.kind() == ErrorKind::InvalidData => {
                 Self::Unreachable(format!("{address} does not agree on TLS: {reason}"))
+            }
+            CallError::Closed(cause) if cause.kind() == ErrorKind::FileTooLarge => {
+                Self::TooLarge(format!("{address}: {cause}"))
             }
             _ => Self::Unreachable(format!("{address}: {reason}")),
         }

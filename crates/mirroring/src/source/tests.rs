@@ -209,7 +209,7 @@ async fn excessive_responses_are_refused() {
         source.metadata(None).await.unwrap_err().to_string()
     };
     assert!(refusal(|it| it.announced_bytes = Some(1 << 30)).await.contains("exceeds the limit"));
-    assert!(refusal(|it| it.announced_bytes = Some(17 << 20)).await.contains("exceeds the memory"));
+    assert!(refusal(|it| it.announced_bytes = Some(17 << 20)).await.contains("limit of 16777216"));
     assert!(refusal(|it| it.metadata.brokers.resize_with(1001, Default::default)).await.contains("1001 brokers"));
     assert!(refusal(|it| it.metadata.brokers.resize_with(1501, Default::default)).await.contains("elements"));
     assert!(refusal(|it| it.metadata.brokers[0].host.push('\n')).await.contains("no valid address"));

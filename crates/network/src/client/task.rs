@@ -288,11 +288,13 @@ impl ClientTask {
             None | Some(ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) => HANDSHAKE_BYTES_MAX,
             Some(_) => limits.each_bytes,
         };
-        let refusal = |reason: &str| io::Error::other(format!("a response of {size} bytes exceeds {reason}"));
+        let refusal = |kind, reason: &str| io::Error::new(kind, format!("a response of {size} bytes exceeds {reason}"));
         let permits = u32::try_from(size).ok().filter(|_| size <= max);
-        let permits = permits.ok_or_else(|| refusal(&format!("the limit of {max}")))?;
+        let permits = permits.ok_or_else(|| refusal(io::ErrorKind::FileTooLarge, &format!("the limit of {max}")))?;
         let reservation = Arc::clone(&limits.arriving).try_acquire_many_owned(permits);
-        self.reservation = Some(reservation.map_err(|_| refusal("the memory that is left for this peer"))?);
+        self.reservation = Some(
+            reservation.map_err(|_| refusal(io::ErrorKind::OutOfMemory, "the memory that is left for this peer"))?,
+        );
         Ok(())
     }
 

@@ -75,6 +75,11 @@ async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -
         let consequence = if aborts { " Transactions that are open at the gap will be aborted." } else { "" };
         say(format!("{topic}-{index}: {}{consequence}", failure.message))?;
     }
+    if failures.iter().any(|(.., failure)| failure.cause == Some(MirrorFailureCause::Overtaken)) {
+        say(
+            "An overtaken partition also skips what the source has deleted since it failed. Its leader logs the offsets.",
+        )?;
+    }
     show_moved_groups(admin, &cuts).await?;
     Ok(offsets)
 }

@@ -15,7 +15,7 @@ use dohle_client::admin::mirrors::{
 };
 use dohle_client::admin::{Execution, OffsetSpec, Offsets, counted};
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
-use dohle_protocol::mirrors::{UNKNOWN_OFFSET, is_repartition_topic};
+use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 
 use super::creation::{pass_check, raise_version};
 use super::description::show_table;
@@ -185,9 +185,9 @@ async fn make_plan(admin: &Admin, topics: &[ReversibleTopic], follows_retention:
     for (topic, other) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |other| (topic, other))) {
         let partition = (topic.name.clone(), other.partition_index);
         if let Some((start, end)) = starts.get(&partition).zip(ends.get(&partition)) {
-            let keeps_start = !follows_retention && !is_repartition_topic(&topic.name);
+            let keeps_start = !follows_retention && !topic.is_repartition_topic;
             let mut planned = PartitionPlan::new(*start..*end, other, topic.is_compacted, keeps_start);
-            if is_repartition_topic(&topic.name) {
+            if topic.is_repartition_topic {
                 // Their application has processed and deleted these records, which is no loss.
                 planned.new_start = *start;
             }
@@ -222,6 +222,24 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
     let mut has_loss = !rows.is_empty();
     show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
     show_moved_groups(admin, &plan.iter().filter_map(|(key, it)| Some((key.clone(), it.cut()?))).collect()).await?;
+    say("Groups get the offsets that they have in the other cluster.")?;
+    let repartition_topics: Vec<_> = topics.iter().filter(|it| it.is_repartition_topic).map(|it| &it.name).collect();
+    if !repartition_topics.is_empty() {
+        say(format!(
+            "As repartition topics, these delete what the other cluster deletes: {}",
+            named(repartition_topics)
+        ))?;
+    }
+    let has_forgotten = |it: &ReversiblePartition| it.log_start_offset > 0 && it.mirrored_end == it.log_start_offset;
+    let forgotten = topics.iter().filter(|it| !it.is_repartition_topic && it.partitions.iter().any(has_forgotten));
+    let forgotten: Vec<_> = forgotten.map(|topic| &topic.name).collect();
+    if !forgotten.is_empty() {
+        say(format!(
+            "The other cluster has deleted all its copies in partitions of {}. Older records that stay here may include \
+             some that it never had, or has aborted.",
+            named(forgotten)
+        ))?;
+    }
     for topic in topics.iter().filter(|topic| !topic.new_cleanup_policy.is_empty()) {
         let ReversibleTopic { name, new_cleanup_policy, .. } = topic;
         say(format!("{name} gets cleanup.policy={new_cleanup_policy}, which also removes its older records."))?;

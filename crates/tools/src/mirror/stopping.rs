@@ -34,6 +34,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
             show_possible_loss(&before)?;
         } else {
             show_leftovers(admin, &before).await;
+            show_groups(&before)?;
         }
         show_resets(admin, &before).await;
         say("Nothing was changed.")?;
@@ -208,9 +209,8 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
         say(format!("warning: {topic}-{index} had failed before. {}", failure.message))?;
     }
     say(format!("Offsets last copied: {}. Groups repeat what they have read since.", ago(mirror.offsets_age)))?;
-    for remark in mirror.remarks.iter().filter(|remark| remark.group.is_some()) {
-        say(format!("warning: {}", remark.message))?;
-    }
+    say("Groups that have read further in this cluster keep that progress, even if it was a trial.")?;
+    show_groups(mirror)?;
     let is_left_out = |topic: &MirroredTopic| {
         topic.state == Some(MirrorState::Paused) || topic.partitions.values().any(|it| it.failure.is_some())
     };
@@ -220,6 +220,12 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
         )?;
     }
     say(format!("Topics last copied: {}. Newer topics and partitions are missing.", ago(mirror.metadata_age)))
+}
+
+/// Names the groups that have not taken their last offsets.
+fn show_groups(mirror: &MirrorDescription) -> io::Result<()> {
+    let mut remarks = mirror.remarks.iter().filter(|remark| remark.group.is_some());
+    remarks.try_for_each(|remark| say(format!("warning: {}", remark.message)))
 }
 
 fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Result<()> {

@@ -97,13 +97,29 @@ fn former_source_keeps_its_older_records_and_its_retention() {
         west.write(EVENTS, &["new"]).await;
         until(async || west.delete_records(EVENTS, 1).await).await;
         let findings = east.check_mirror(west, &[], true).await.findings;
-        assert!(findings.iter().any(|it| it.message.contains("another retention")), "{findings:?}");
+        assert!(findings.iter().any(|it| it.message.contains("shorter retention")), "{findings:?}");
         east.reverse(west, 1, false).await;
         for _ in 0..4 {
             east.wait_for_offsets().await;
         }
         assert_eq!(east.read(EVENTS).await.values(), ["history", "shared", "new"]);
         east.configure(TOPIC, &[("retention.ms", "-1")]).await;
+    });
+}
+
+#[test]
+fn former_source_follows_a_longer_retention() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        let findings =
+            async || east.wait_for_mirror(|it| it.findings.iter().any(|it| it.message.contains("keeps its"))).await;
+        mirror(east, west, &[("retention.ms", "86400000")], &["shared"]).await;
+        west.fail_over().await;
+        west.configure(TOPIC, &[("retention.ms", "-1")]).await;
+        east.reverse(west, 1, false).await;
+        east.wait_for_mirror(|mirror| mirror.metadata_age_ms >= 0).await;
+        // The former source reports this only if it has taken the limit in between.
+        west.configure(TOPIC, &[("retention.ms", "86400000")]).await;
+        findings().await;
     });
 }
 

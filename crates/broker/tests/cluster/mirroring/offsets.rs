@@ -100,6 +100,28 @@ fn trial_reader_does_not_make_a_group_skip_that_goes_on_at_the_source() {
 }
 
 #[test]
+fn offset_that_exists_only_here_needs_a_choice_and_is_named_without_the_source() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 2, &[]).await;
+        east.write(OUTPUT, &["a"]).await;
+        until(async || east.commit(GROUP, EVENTS, 0).await).await;
+        catch_up(east, west).await;
+        until(async || west.commit(GROUP, OUTPUT, 1).await).await;
+        east.kill(1);
+        west.kill(1);
+        west.start(1).await;
+        west.wait_for_mirror(|it| it.findings.iter().any(|it| it.group.as_deref() == Some(GROUP))).await;
+        east.start(1).await;
+        wait_for(async || west.try_to_cut_over().await, |it| it.as_ref().is_ok_and(|it| it.needs_choice))
+            .await
+            .unwrap();
+        let choice = CutOverMirrorRequest { copied_groups: GROUP.into(), ..Default::default() };
+        assert_eq!(west.try_to_cut_over_with(choice).await.unwrap().stopping_topics, [TOPIC]);
+        assert_eq!((west.offset(GROUP, EVENTS).await, west.offset(GROUP, OUTPUT).await), (0, -1));
+    });
+}
+
+#[test]
 fn check_names_what_stays_behind() {
     simulate(
         6,

@@ -11,6 +11,7 @@ mod rebalances;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -47,6 +48,7 @@ const MAILS: TopicId = TopicId(Uuid([2; 16]));
 /// Share coordinators that fence older state epochs, and that a test can stall or break.
 #[derive(Clone, Default)]
 pub(crate) struct MemoryPersister {
+    complete_count: Arc<AtomicI32>,
     /// The state epoch and the start offset of each partition.
     states: Arc<Mutex<BTreeMap<Partition, (i32, i64)>>>,
     failing: Arc<Mutex<BTreeSet<Partition>>>,
@@ -98,9 +100,14 @@ impl SharePersister for MemoryPersister {
         Ok(self.states.lock().unwrap().get(&partition).map_or(0, |(state_epoch, _)| *state_epoch))
     }
 
-    async fn start_offset(&self, _: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+    async fn progress(&self, _: &Arc<str>, partition: Partition) -> Result<(i64, i32), GroupError> {
         self.reach(partition).await?;
-        Ok(self.states.lock().unwrap().get(&partition).map_or(-1, |(_, start_offset)| *start_offset))
+        Ok(self
+            .states
+            .lock()
+            .unwrap()
+            .get(&partition)
+            .map_or((-1, -1), |(_, start_offset)| (*start_offset, self.complete_count.load(Ordering::Relaxed))))
     }
 
     async fn delete_state(&self, _: &Arc<str>, partition: Partition) -> Result<(), GroupError> {

@@ -171,6 +171,8 @@ async fn start_offsets_of_a_mirror_are_copied_when_they_differ() {
     assert_eq!(copy(7, true).await, (None, (1, 7)));
     assert_eq!(copy(5, true).await, (None, (2, 5)));
     assert_eq!(copy(9, false).await, (Some(ErrorCode::OperationNotAttempted), (2, 5)));
+    service.persister.complete_count.store(1, Ordering::Relaxed);
+    assert_eq!(copy(5, true).await, (None, (3, 5)), "the jobs that a trial has finished are open again");
     Worker::new("first").next(&service).await;
-    assert_eq!(copy(9, true).await, (Some(ErrorCode::NonEmptyGroup), (2, 5)));
+    assert_eq!(copy(9, true).await, (Some(ErrorCode::NonEmptyGroup), (3, 5)));
 }

@@ -98,7 +98,9 @@ impl LedPartition {
             (progress.has_caught_up(), progress.empty_at.is_some())
         };
         // Kafka Streams often deletes these records within a round trip.
-        let is_purged = is_repartition_topic(&self.partition.topic_partition().topic) && topic.follows_log_start();
+        let name = &self.partition.topic_partition().topic;
+        let is_purged = topic.follows_log_start()
+            && (name.ends_with("-repartition") || is_repartition_topic(name, self.partition.config().segment_bytes));
         let is_permitted = match failure.cause {
             MirrorFailureCause::OldFormat => {
                 !has_caught_up && is_empty && recovery.is_some_and(|it| it.cause == failure.cause)
