@@ -22,7 +22,7 @@ pub const EPOCH_DISTANCE: i32 = 100_000;
 /// since then may read records again.
 const TRUNCATIONS_MAX: usize = 8;
 
-/// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps keys that it does not know.
+/// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps unknown keys.
 const MOVED_PREFIX: &str = "moved ";
 
 /// The settings that say for how long a topic keeps records.

@@ -163,8 +163,8 @@ impl MirrorFailureCause {
         !matches!(self, Self::Replaced | Self::TopicDeleted)
     }
 
-    /// Whether a recovery keeps all records, and passes over the offsets that cannot be copied. A gap in a compacted log
-    /// may have had tombstones, and a log without a retention of its own would soon follow the start of its source.
+    /// Whether a recovery keeps all records, and passes over the offsets that cannot be copied. A gap in a compacted
+    /// log may have had tombstones, and a log without a retention of its own would soon follow the start of its source.
     #[must_use]
     pub fn keeps_records(self, has_own_retention: bool, is_compacted: bool) -> bool {
         self == Self::Damaged || (self == Self::Overtaken && has_own_retention && !is_compacted)

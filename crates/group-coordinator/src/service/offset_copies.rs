@@ -120,7 +120,8 @@ impl GroupCoordinator {
         ids.into_iter().zip(codes).collect()
     }
 
-    /// Nothing tells when a share partition was stored, or by whom. So it goes back only if the copy overrides all times.
+    /// Nothing tells when a share partition was stored, or by whom. So only a copy that overrides all times
+    /// moves it back.
     async fn copy_start_offsets(
         &self,
         CopiedCommit { commit, overrides_before_ms }: CopiedCommit,

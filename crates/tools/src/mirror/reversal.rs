@@ -33,7 +33,8 @@ type Plan = BTreeMap<(String, i32), PartitionPlan>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     None,
-    /// It gives up its records from this offset on. Transactions from `aborted_from` on become aborted, unless that is -1.
+    /// It gives up its records from this offset on. Transactions from `aborted_from` on become aborted, unless
+    /// that is -1.
     Truncation {
         cut: i64,
         aborted_from: i64,
