@@ -214,7 +214,12 @@ async fn read_once(site: &Site<'_>, node: u8, partition: Partition, offset: i64,
     let is_allowed = match code {
         ErrorCode::OffsetOutOfRange => {
             let is_passed = |segments: &[i64]| segments.last().is_some_and(|last| offset < *last);
-            offset < start_max || !is_passed(&segments) || !is_passed(&site.segment_offsets(node, partition))
+            // A follower creates the segment that follows remote records before it serves these.
+            let may_be_restarting = segments.len() == 1 && placement.leader_id != i32::from(node);
+            offset < start_max
+                || may_be_restarting
+                || !is_passed(&segments)
+                || !is_passed(&site.segment_offsets(node, partition))
         }
         ErrorCode::None
         | ErrorCode::ReplicaNotAvailable

@@ -84,6 +84,8 @@ pub(super) async fn lose_objects(stage: &Stage<'_>) {
         objects.bucket.insert(&key, bytes);
     }
     objects.exempt.set(None);
+    // A broker asks for a missing object again after this time.
+    sleep(Duration::from_secs(5)).await;
     wait_for(async || read_remote(site, partition, lost.offsets.start.0).await, |is_read| *is_read).await;
     stage.work_during(site, sleep(WORK)).await;
 }

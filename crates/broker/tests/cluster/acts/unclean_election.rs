@@ -81,15 +81,17 @@ impl UncleanElection {
             let end = site.end_of_epoch(partition, epoch).await;
             let continues_after_bucket = end > former.known_end();
             site.count("former leaders that continue after the bucket", continues_after_bucket);
-            site.model(partition, |model| {
-                if continues_after_bucket {
-                    model.cut_off(end);
-                } else {
+            if continues_after_bucket {
+                for transaction in site.model(partition, |model| model.cut_off(end)).transactions {
+                    abort(site, self.former, partition, transaction).await;
+                }
+            } else {
+                site.model(partition, |model| {
                     // The bucket keeps the log start offset of the replica in between.
                     former.release_like(model);
                     *model = former;
-                }
-            });
+                });
+            }
         }
     }
 }
