@@ -57,8 +57,8 @@ pub(crate) enum GroupRequest {
     Commit(Commit, Responder<CommitResult>),
     /// Commits offsets from the source of a mirror, if the filter has their topics. Each group gets a code.
     CopyOffsets(Vec<CopiedCommit>, TopicFilter, Responder<Vec<ErrorCode>>),
-    /// Lists the offsets in these topics that no mirror has copied.
-    OwnOffsets(Arc<BTreeSet<TopicId>>, Responder<Vec<OwnOffset>>),
+    /// Lists the offsets in these topics that clients have committed since a time.
+    OwnOffsets(Arc<BTreeMap<TopicId, i64>>, Responder<Vec<OwnOffset>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
     /// The cluster has these further truncations.

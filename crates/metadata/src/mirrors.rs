@@ -129,6 +129,12 @@ impl MirrorTopic {
     pub fn follows_log_start(&self) -> bool {
         self.state.follows_source() && !self.has_own_retention
     }
+
+    /// Whether its own retention deletes nothing. A paused topic would not learn that the source has raised a limit.
+    #[must_use]
+    pub fn suspends_retention(&self) -> bool {
+        self.follows_log_start() || (self.is_reversed && self.state == MirrorState::Paused)
+    }
 }
 
 /// The last failure of a mirror partition.
@@ -419,7 +425,7 @@ impl Replay {
     fn set_mirror_topic(&mut self, entry: &TopicEntry) -> Option<()> {
         let (id, topic) = (TopicId(entry.topic_id), MirrorTopic::from_entry(entry)?);
         let name = self.to.topic_by_id(id)?.name.clone();
-        if self.to.mirrors.topic(id).is_some_and(MirrorTopic::follows_log_start) != topic.follows_log_start() {
+        if self.to.mirrors.topic(id).is_some_and(MirrorTopic::suspends_retention) != topic.suspends_retention() {
             self.touched.topic_configs.insert(name);
         }
         if !topic.state.follows_source() {

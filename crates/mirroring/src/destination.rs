@@ -1,6 +1,6 @@
 //! The way from a mirror to the cluster in which it runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use dohle_model::{BrokerId, TopicId};
@@ -76,8 +76,8 @@ pub trait Destination: Debug + Send + Sync {
     /// Commits the offsets of groups that this broker coordinates. Returns the groups for which that has failed.
     fn copy_offsets(&self, groups: Vec<CopiedGroup>, fence: CopyFence) -> BoxFuture<'_, Vec<RefusedGroup>>;
 
-    /// Where clients have committed offsets in these topics, among the groups of this broker.
-    fn own_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>>;
+    /// Where the groups of this broker have committed offsets in these topics, since a time in milliseconds for each.
+    fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>>;
 
     /// Lets this broker remove expired offsets of topics for which all that the source has were just copied.
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()>;

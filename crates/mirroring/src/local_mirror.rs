@@ -156,7 +156,10 @@ impl LocalMirror {
             self.broker.destination.expire_offsets(topics).await;
         }
         if !request.own_offsets_topics.is_empty() {
-            let topics = request.own_offsets_topics.into_iter().map(TopicId).collect();
+            let topics = request.own_offsets_topics.into_iter().map(TopicId);
+            // What a former source has committed before its reversal has not moved here.
+            let since_ms = |id| image.mirrors().topic(id).filter(|it| it.is_reversed).map_or(0, |it| it.changed_at_ms);
+            let topics = topics.map(|id| (id, since_ms(id))).collect();
             match self.broker.destination.own_offsets(topics).await {
                 Ok(offsets) => response.own_offsets = offsets,
                 Err(code) => return SyncMirrorResponse { error_code: code.code(), ..response },

@@ -267,8 +267,8 @@ impl ReplicaManager {
 
     fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
         let config = self.resolve_topic_config(&image.topic_overrides(&topic.name));
-        let follows_log_start = image.mirrors().topic(topic.id).is_some_and(MirrorTopic::follows_log_start);
-        if follows_log_start { TopicConfig { retention_ms: -1, retention_bytes: -1, ..config } } else { config }
+        let is_suspended = image.mirrors().topic(topic.id).is_some_and(MirrorTopic::suspends_retention);
+        if is_suspended { TopicConfig { retention_ms: -1, retention_bytes: -1, ..config } } else { config }
     }
 
     /// Must come before any partition gets the settings of `image`.

@@ -1,6 +1,6 @@
 //! Connects mirrors to the controller, to the other brokers, and to the group coordinator.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl Destination for MirrorDestination {
         })
     }
 
-    fn own_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
+    fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
         Box::pin(self.groups.own_offsets(topics))
     }
 

@@ -156,10 +156,12 @@ pub(super) fn configure(context: &Context<'_>, mirror: &Mirror, topic: &str, con
     }
     // A coordinator of release 0.2.0 would shorten the retention of a reversed topic.
     let entry = context.image.topic(topic).and_then(|topic| context.image.mirrors().topic(topic.id));
-    let own = TopicConfig::resolve(&context.config.topic_defaults, &context.image.topic_overrides(&topic.into()));
+    let stored = context.image.topic_overrides(&topic.into());
+    let own = TopicConfig::resolve(&context.config.topic_defaults, &stored);
     let configs = configs.iter().filter(|CopiedConfig { name, value }| {
-        !entry.is_some_and(|entry| entry.keeps_setting(name))
-            || value.as_ref().is_some_and(|value| own.compare_retention(name, value).is_gt())
+        // Only the brokers know their defaults.
+        let may_raise = |value: &String| !stored.contains_key(name) || own.compare_retention(name, value).is_gt();
+        !entry.is_some_and(|entry| entry.keeps_setting(name)) || value.as_ref().is_some_and(may_raise)
     });
     let values = configs.map(|config| (config.name.clone(), config.value.clone())).collect();
     checked_records(context, &ConfigResource::Topic(topic.into()), values)

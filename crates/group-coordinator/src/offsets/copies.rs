@@ -3,7 +3,7 @@
 //! A client may have committed a later offset here: its group has moved first, or it is a trial reader with the id of
 //! a group in production. Only a later change at the source shows which, so that offset stays until then.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
@@ -26,12 +26,16 @@ pub(crate) struct CopiedCommit {
 }
 
 impl OffsetManager {
-    /// The offsets in these topics that no mirror has copied.
-    pub(crate) fn own(&self, topics: &BTreeSet<TopicId>) -> Vec<OwnOffset> {
+    /// The offsets in these topics that clients have committed since a time for each.
+    pub(crate) fn own(&self, topics: &BTreeMap<TopicId, i64>) -> Vec<OwnOffset> {
+        let is_own = |it: &CommittedOffset| {
+            !it.is_copied
+                && topics.get(&TopicId(it.topic_id)).is_some_and(|since_ms| it.commit_timestamp_ms >= *since_ms)
+        };
         let mut found = Vec::new();
         for (group_id, offsets) in self.committed.groups() {
             let all = offsets.topics().flat_map(|(_, partitions)| partitions);
-            for (index, own) in all.filter(|(_, it)| !it.is_copied && topics.contains(&TopicId(it.topic_id))) {
+            for (index, own) in all.filter(|(_, it)| is_own(it)) {
                 found.push(OwnOffset {
                     group_id: group_id.to_string(),
                     topic_id: own.topic_id,

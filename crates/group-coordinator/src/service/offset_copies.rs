@@ -52,11 +52,11 @@ impl GroupCoordinator {
         refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
     }
 
-    /// The offsets that clients have committed in these topics.
+    /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each.
     ///
     /// # Errors
     /// If a shard is loading, or has just moved.
-    pub async fn own_offsets(&self, topics: BTreeSet<TopicId>) -> Result<Vec<OwnOffset>, ErrorCode> {
+    pub async fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> Result<Vec<OwnOffset>, ErrorCode> {
         let topics = Arc::new(topics);
         let shards =
             self.0.runtime.request_all(|responder| GroupRequest::OwnOffsets(Arc::clone(&topics), responder)).await;

@@ -20,6 +20,8 @@ struct Reading {
     changed_after_ms: i64,
     /// Whether an offset has gone back since the last copy that the group has taken.
     is_rewound: bool,
+    /// When the reading of that copy began. It is 0 if there was none.
+    copied_at_ms: i64,
 }
 
 #[derive(Debug, Default)]
@@ -43,14 +45,19 @@ impl SourceChanges {
                     _ => reading.changed_after_ms,
                 };
                 group.overrides_before_ms.insert(name.clone(), overrides_before_ms);
+                group.copied_at_ms.insert(name.clone(), reading.copied_at_ms);
                 readings.insert(name.clone(), reading);
             }
         }
     }
 
-    pub(super) fn on_copied(&mut self, has_taken_copy: impl Fn(&str) -> bool) {
-        let copied = self.0.iter_mut().filter(|(id, _)| has_taken_copy(id));
-        copied.flat_map(|(_, readings)| readings.values_mut()).for_each(|reading| reading.is_rewound = false);
+    /// `has_taken_copy` takes a group and a topic.
+    pub(super) fn on_copied(&mut self, has_taken_copy: impl Fn(&str, &TopicName) -> bool) {
+        for (id, readings) in &mut self.0 {
+            for (_, reading) in readings.iter_mut().filter(|(name, _)| has_taken_copy(id, name)) {
+                (reading.is_rewound, reading.copied_at_ms) = (false, reading.read_at_ms);
+            }
+        }
     }
 }
 
@@ -58,12 +65,12 @@ impl Reading {
     fn after(earlier: Option<Self>, offsets: &[SourceOffset], read_at_ms: i64) -> Self {
         let offsets: BTreeMap<_, _> = offsets.iter().map(|it| (it.partition, it.offset)).collect();
         let Some(earlier) = earlier else {
-            return Self { offsets, read_at_ms, changed_after_ms: 0, is_rewound: false };
+            return Self { offsets, read_at_ms, changed_after_ms: 0, is_rewound: false, copied_at_ms: 0 };
         };
         let mut pairs = offsets.iter().filter_map(|(partition, now)| Some((earlier.offsets.get(partition)?, now)));
         let has_changed = pairs.clone().any(|(before, now)| before != now);
         let changed_after_ms = if has_changed { earlier.read_at_ms } else { earlier.changed_after_ms };
         let is_rewound = earlier.is_rewound || pairs.any(|(before, now)| now < before);
-        Self { offsets, read_at_ms, changed_after_ms, is_rewound }
+        Self { offsets, read_at_ms, changed_after_ms, is_rewound, copied_at_ms: earlier.copied_at_ms }
     }
 }

@@ -168,8 +168,7 @@ impl Attempt<'_> {
         let (coordinator, selection) = (self.coordinator, self.selection);
         require_none(selection.obstacles_in_states(&coordinator.local.broker.image.load()))?;
         let finished = coordinator.read_ends(EndKind::HighWatermark).await?;
-        let mut groups = coordinator.read_groups(true).await?;
-        selection.finish_share_groups(&mut groups, &finished);
+        let groups = coordinator.read_groups(true).await?;
         let ends = coordinator.read_ends(EndKind::LogEnd).await?;
         let quiet_since = Instant::now();
         self.await_records(&groups, &ends).await?;
@@ -179,14 +178,13 @@ impl Attempt<'_> {
         self.delays = vec!["The time was over before the source had been quiet for long enough.".to_owned()];
         sleep_until(quiet_since + quiet_time).await;
         self.delays.clear();
-        let mut later = coordinator.read_groups(true).await?;
-        selection.finish_share_groups(&mut later, &finished);
+        let later = coordinator.read_groups(true).await?;
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
         self.warnings = selection.unfinished_share_groups(&later).take(OBSTACLES_MAX).collect();
-        self.undo_trials(later).await?;
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
-        require_none(self.obstacles_in_records(&ends).await)
+        require_none(self.obstacles_in_records(&ends).await)?;
+        self.finish_offsets(later, &finished).await
     }
 
     /// A broker that is cut off from its controller still answers as the leader, while its successor takes records.
@@ -243,15 +241,16 @@ impl Attempt<'_> {
             return Err(Obstacles(vec![group_warning(id, "matches both --keep-offsets and --copy-offsets").message]));
         }
         let (groups, mut refused) = self.commit_offsets(groups).await?;
-        for id in self.offsets_only_here(&groups).await?.into_keys() {
+        for id in self.offsets_only_here(&groups).await?.into_keys().filter(|id| groups.groups.contains_key(id)) {
             refused.entry(id).or_insert(AHEAD_OF_SOURCE);
         }
         self.require_settled(refused).map(|()| groups)
     }
 
-    /// Gives the groups of `--copy-offsets` exactly those of the source. That comes last, because it cannot be undone.
-    async fn undo_trials(&mut self, mut groups: SourceGroups) -> Result<(), Obstacles> {
-        if !groups.groups.keys().any(|id| self.copied_groups.matches(id)) {
+    /// Moves drained share groups to the ends that they have `finished`, and gives the groups of `--copy-offsets`
+    /// exactly the offsets of the source. That comes last, because no later copy would undo it.
+    async fn finish_offsets(&mut self, mut groups: SourceGroups, finished: &SourceEnds) -> Result<(), Obstacles> {
+        if !self.selection.finish_share_groups(&mut groups, finished) && self.copied_groups.is_empty() {
             return Ok(());
         }
         for (_, group) in groups.groups.iter_mut().filter(|(id, _)| self.copied_groups.matches(id)) {
@@ -261,6 +260,10 @@ impl Attempt<'_> {
         let (groups, mut refused) = self.commit_offsets(groups).await?;
         let mut own = self.offsets_only_here(&groups).await?;
         own.retain(|id, _| self.copied_groups.matches(id));
+        let unknown = own.extract_if(.., |id, _| !groups.groups.contains_key(id));
+        let predicate = "matches --copy-offsets, but has no offsets at the source. It keeps those that it has here";
+        self.warnings.extend(unknown.map(|(id, _)| group_warning(&id, predicate).message));
+        self.warnings.truncate(OBSTACLES_MAX);
         let deletions = own.into_iter().map(|(id, partitions)| deletion(id, false, &partitions, i64::MAX)).collect();
         let _history = self.coordinator.history.lock().await;
         let metadata_offset = self.coordinator.local.broker.image.load().metadata_offset();
@@ -277,13 +280,12 @@ impl Attempt<'_> {
         require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())
     }
 
-    /// The selected partitions in which groups of the source have committed here, and have no offset there.
+    /// The selected partitions in which groups have committed here, and have no offset at the source.
     async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
         let own = self.coordinator.own_offsets(&self.selection.ids()).await;
         let mut own = own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))?;
         own.retain(|id, partitions| {
-            let Some(group) = read.groups.get(id).filter(|group| !group.is_share_group) else { return false };
-            for (name, offsets) in &group.offsets {
+            for (name, offsets) in read.groups.get(id).into_iter().flat_map(|group| &group.offsets) {
                 let Some(topic) = self.selection.topics.get(name) else { continue };
                 for offset in offsets {
                     partitions.remove(&(topic.0, offset.partition));

@@ -50,6 +50,8 @@ pub(super) struct SourceGroup {
     pub(super) offsets: BTreeMap<TopicName, Vec<SourceOffset>>,
     /// By topic, the time before which commits in this cluster give way to these offsets, in milliseconds since 1970.
     pub(super) overrides_before_ms: BTreeMap<TopicName, i64>,
+    /// By topic, when this coordinator has last copied its offsets, or 0.
+    pub(super) copied_at_ms: BTreeMap<TopicName, i64>,
     /// The topics in which an open transaction is about to change its offsets.
     pub(super) pending_topics: Vec<TopicName>,
     /// Why some or all of its offsets are missing.

@@ -104,18 +104,21 @@ impl Selection<'_> {
     }
 
     /// Lets the share groups without lag and members start at `ends`, which were read before them. Kafka stores a start
-    /// offset only with the next acknowledgement, so the last jobs always lie beyond it.
-    pub(super) fn finish_share_groups(&self, read: &mut SourceGroups, ends: &SourceEnds) {
+    /// offset only with the next acknowledgement, so the last jobs always lie beyond it. Returns whether any has moved.
+    pub(super) fn finish_share_groups(&self, read: &mut SourceGroups, ends: &SourceEnds) -> bool {
+        let mut has_moved = false;
         let idle = read.groups.values_mut().filter(|group| group.is_empty == Some(true));
         let selected = idle.flat_map(|group| &mut group.offsets).filter(|(name, _)| self.topics.contains_key(*name));
         for (name, offsets) in selected {
             for source in offsets.iter_mut().filter(|it| it.is_drained) {
                 let index = usize::try_from(source.partition).unwrap_or(usize::MAX);
                 if let Some(Ok(end)) = ends.topics.get(name).and_then(|topic| topic.ends.get(index)) {
+                    has_moved |= source.offset < end.offset;
                     source.offset = source.offset.max(end.offset);
                 }
             }
         }
+        has_moved
     }
 
     /// Warns of the share groups that keep their start offsets.

@@ -120,7 +120,10 @@ impl Coordinator {
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);
         history.copied.settle(&deleted, &refused);
-        self.changes.lock().on_copied(|id| !refused.contains_key(id));
+        let image = self.local.broker.image.load_full();
+        self.changes.lock().on_copied(|id, name| {
+            !refused.contains_key(id) && image.topic(name).is_some_and(|topic| copy.whole_topics.contains(&topic.id))
+        });
         let is_complete = has_all && refused.values().all(|code| is_at_work_here(*code));
         let findings = refused.iter().map(|(id, code)| explain(id, *code)).collect();
         {

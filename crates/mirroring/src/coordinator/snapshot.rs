@@ -104,8 +104,9 @@ impl Snapshot {
                 // What a former source has committed before its reversal has not moved here.
                 let reversal = image.mirrors().topic(id).filter(|topic| topic.is_reversed);
                 let changed_after_ms = group.overrides_before_ms.get(name).copied().unwrap_or(0);
+                let copied_at_ms = group.copied_at_ms.get(name).copied().unwrap_or(0);
                 let overrides_before_ms = match reversal {
-                    Some(topic) if group.is_share_group && !topic.has_caught_up => i64::MAX,
+                    Some(topic) if group.is_share_group && copied_at_ms <= topic.changed_at_ms => i64::MAX,
                     Some(topic) => changed_after_ms.max(topic.changed_at_ms),
                     None => changed_after_ms,
                 };

@@ -318,8 +318,8 @@ impl Round<'_> {
         self.want_parts_of_removed_acls(copied, topics, wanted)
     }
 
-    /// A prefix of which nothing follows the source any more belongs to this cluster. A grant is still narrowed if a
-    /// denial that limits it goes.
+    /// A prefix of which nothing follows the source any more belongs to this cluster. The denials that limit the grants
+    /// of a moved prefix stay with these, whichever the source removes first.
     fn want_moved_prefixes(
         &self,
         copied: &BTreeSet<Acl>,
@@ -327,12 +327,15 @@ impl Round<'_> {
         wanted: &mut WantedAcls<'_>,
     ) -> Result<(), SyncError> {
         let present = copied.iter().filter(is_for_topics).filter(|acl| self.target.image.acls().contains(acl));
-        let (denials, grants): (Vec<_>, Vec<_>) = present.partition(|acl| is_denial(acl));
-        let has_moved = |acl: &&Acl| topics.has_moved(acl) && !Names::of(acl).includes_any(&topics.mirrored);
-        denials.iter().copied().filter(has_moved).try_for_each(|acl| wanted.insert(acl.clone()))?;
-        let going: BTreeSet<_> = denials.into_iter().filter(|acl| !wanted.acls.contains(acl)).map(Names::of).collect();
-        let keeps_limits = |acl: &&Acl| !Names::of(acl).includes_any(&going) && !Names::of(acl).has_prefix_in(&going);
-        grants.into_iter().filter(has_moved).filter(keeps_limits).try_for_each(|acl| wanted.insert(acl.clone()))
+        let grants = present.clone().filter(|acl| !is_denial(acl) && topics.has_moved(acl));
+        let grants: BTreeSet<_> = grants.map(Names::of).collect();
+        let stays = |acl: &&Acl| {
+            let names = Names::of(acl);
+            let is_within_grant = is_denial(acl) && names.has_prefix_in(&grants);
+            let covers_grant = is_denial(acl) && names.includes_any(&grants);
+            covers_grant || ((topics.has_moved(acl) || is_within_grant) && !names.includes_any(&topics.mirrored))
+        };
+        present.filter(stays).try_for_each(|acl| wanted.insert(acl.clone()))
     }
 
     /// Where a copied ACL goes, the topics that do not follow the source get one of their own if they depend on it.

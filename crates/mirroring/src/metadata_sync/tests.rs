@@ -1,6 +1,6 @@
 //! Rounds from given answers of a source, into a real controller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ impl Destination for Cluster {
         unreachable!()
     }
 
-    fn own_offsets(&self, _: BTreeSet<TopicId>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
+    fn own_offsets(&self, _: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
         unreachable!()
     }
 
@@ -452,8 +452,19 @@ fn denial_stays_with_the_grant_that_it_limits_when_a_prefix_moves_and_the_source
     cluster.settle(&source(&["a", "other"], &acls));
     assert!(cluster.image().acls().contains(&acl("deny eve read topic o~")));
     cluster.settle(&source(&["a", "other"], &[]));
-    let own = ["allow * read topic own", "deny eve read topic own", "deny eve read topic o~"];
-    cluster.assert_acls(&[&own[..], &["allow * read topic other", "deny eve read topic other"]].concat());
+    cluster.assert_acls(&[acls[0], "deny eve read topic other", "deny eve read topic o~"]);
+}
+
+#[test]
+fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant() {
+    let (cluster, acls) = (Cluster::new(&[]), ["allow * read topic o~", "deny eve read topic ow~"]);
+    cluster.settle(&source(&["a", "other"], &acls));
+    let topics = Some(vec![AlteredTopic { name: "other".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    cluster.create_own_topic();
+    cluster.settle(&source(&["a", "other"], &acls[..1]));
+    cluster.settle(&source(&["a", "other"], &[]));
+    cluster.assert_acls(&acls);
 }
 
 #[test]
