@@ -331,9 +331,16 @@ pub(crate) async fn wait_for_remote_retention(site: &Site<'_>, partition: Partit
     .await;
 }
 
-/// Waits until each disk has at most one sealed segment. That may reach into the leader's active one.
+/// Waits until each disk has at most one sealed segment before those that begin within the leader's active one.
+/// A repair seals a segment early.
 pub(crate) async fn wait_for_local_retention(site: &Site<'_>, partition: Partition) {
     for node in site.nodes() {
-        wait_for(async || (node, site.segment_offsets(node, partition)), |(_, segments)| segments.len() <= 2).await;
+        until(async || {
+            let leader = site.placement(partition).await.ok().and_then(|it| u8::try_from(it.leader_id).ok());
+            let active = leader.and_then(|leader| site.segment_offsets(leader, partition).pop()).unwrap_or(i64::MAX);
+            let segments = site.segment_offsets(node, partition);
+            if segments.len() <= 2 || segments[1] > active { Ok(()) } else { Err((node, segments)) }
+        })
+        .await;
     }
 }

@@ -205,7 +205,10 @@ async fn move_in_early(source: &Site<'_>, mirror: &Site<'_>, application: &Appli
 /// Checks what a stopped partition has on both sides of the end of its copies, and returns that offset.
 async fn check_stop(source: &Site<'_>, mirror: &Site<'_>, partition: Partition, is_planned: bool) -> i64 {
     let stop = mirror.stop_offset(partition).await;
-    let has_producers = |log: &Log| log.entries.range(..stop).any(|(_, entry)| entry.producer.0 >= 0);
+    let has_producers = |log: &Log| {
+        let mut since_reset = log.entries.range(..stop).rev().take_while(|(_, entry)| entry.content != Content::Reset);
+        since_reset.any(|(_, entry)| entry.producer.0 >= 0)
+    };
     // A log without producers gets no reset, and retention may have taken it.
     let has_reset = |log: &Log| log.entries.range(stop..).any(|(_, entry)| entry.content == Content::Reset);
     let is_complete = |log: &Log| log.end >= stop && (!has_producers(log) || has_reset(log));
