@@ -17,6 +17,9 @@ use tokio::time::timeout;
 
 use crate::{Bucket, BucketError, Listing, Object, SILENCE_MAX, Version, Visitor, key};
 
+/// The names of the folders in a folder, and those of its files with their sizes in bytes.
+type FolderEntries = (Vec<String>, Vec<(String, u64)>);
+
 /// No key has a `~`.
 const LOCK_FILE: &str = ".~lock";
 /// It is followed by the time in milliseconds, a `~` and a random id.
@@ -204,7 +207,7 @@ impl Files {
     }
 
     /// Returns the folders in `folder`, and its objects with their sizes.
-    fn measure(&self, folder: &Path) -> io::Result<(Vec<String>, Vec<(String, u64)>)> {
+    fn measure(&self, folder: &Path) -> io::Result<FolderEntries> {
         let Listing { folders, objects } = self.list(folder)?;
         let mut sizes = Vec::new();
         for name in objects {
