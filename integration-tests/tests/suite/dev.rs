@@ -167,6 +167,7 @@ fn nothing_outlives_a_kill(folder: &Path) -> Result<()> {
         "\"$0\" dev --port 0 --json --nodes 2; :",
         "sh -c '\"$0\" dev --port 0 --json --nodes 2; :' \"$0\"; :",
         "setsid sh -c '\"$0\" dev --port 0 --json --nodes 2; :' \"$0\"; :",
+        "DOHLE_PORTABLE=1 sh -c '\"$0\" dev --port 0 --json --nodes 2; :' \"$0\"; :",
     ] {
         let dev = Dev::start_with(shell(folder, line)?)?;
         dev.control("freeze", 2)?;

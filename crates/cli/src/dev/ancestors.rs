@@ -5,6 +5,7 @@
 
 use std::os::unix::process::parent_id;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, getpgrp, test_kill_process};
@@ -33,6 +34,12 @@ impl Ancestors {
         let further =
             if ignores_hangup { Vec::new() } else { above(parent.cast_signed(), getpgrp().as_raw_pid(), facts_of) };
         Self { parent: Some(parent).filter(|_| !is_adopted()), further }
+    }
+
+    /// How long to wait between calls of [`Self::ended`]. Without `/proc`, a call may start a program.
+    pub(super) fn check_interval(&self) -> Duration {
+        let needs_ps = dohle_seams::os::is_portable() && !self.further.is_empty();
+        Duration::from_millis(if needs_ps { 1000 } else { 100 })
     }
 
     /// Names one that has ended. The kernel's signal for this would arrive when the parent's *thread* ends, and test
@@ -74,16 +81,20 @@ fn facts_of(id: i32) -> Option<ProcessFacts> {
         let is_shell_command = is_shell_command(arguments.iter().map(String::as_str));
         return Some(ProcessFacts { parent: stat.ppid, group: stat.pgrp, is_shell_command });
     }
-    let mut ps = Command::new("ps");
-    ps.args(["-o", "ppid=", "-o", "pgid=", "-o", "args=", "-p", &id.to_string()]).stdin(Stdio::null());
-    let line = ps.output().ok()?.stdout;
-    let line = String::from_utf8_lossy(&line);
+    let line = ps(id, &["ppid=", "pgid=", "args="])?;
     let mut words = line.split_whitespace();
     let (parent, group) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     Some(ProcessFacts { parent, group, is_shell_command: is_shell_command(words) })
 }
 
-/// Without `/proc`, a process counts as living until its own parent has waited for it.
+/// The line of `ps` about a process, which is empty if there is none.
+fn ps(id: i32, columns: &[&str]) -> Option<String> {
+    let mut ps = Command::new("ps");
+    ps.args(columns.iter().flat_map(|column| ["-o", column])).args(["-p", &id.to_string()]).stdin(Stdio::null());
+    Some(String::from_utf8_lossy(&ps.output().ok()?.stdout).into_owned())
+}
+
+/// A process has ended although its own parent has not waited for it yet.
 fn has_ended(id: i32) -> bool {
     #[cfg(target_os = "linux")]
     if !dohle_seams::os::is_portable()
@@ -92,7 +103,8 @@ fn has_ended(id: i32) -> bool {
         // The first thread is a zombie, too, if only that one has ended.
         return stat.state == 'Z' && stat.num_threads <= 1;
     }
-    Pid::from_raw(id).is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH))
+    let is_gone = Pid::from_raw(id).is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH));
+    is_gone || ps(id, &["stat="]).is_some_and(|state| state.trim_start().starts_with('Z'))
 }
 
 /// Whether the parent cannot have started this process: a child is in the session of its parent, or leads its own.

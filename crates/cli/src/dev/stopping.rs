@@ -2,7 +2,6 @@
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::time::Duration;
 
 use dohle_seams::live::LiveDisk;
 use rustix::process::Signal;
@@ -11,9 +10,6 @@ use tokio::time::sleep;
 use super::ancestors::Ancestors;
 use super::say;
 use crate::signals::Signals;
-
-/// How often `dohle dev` looks whether the processes that have started it still live.
-const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A reason to stop.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,6 +63,6 @@ async fn ancestor_ended(ancestors: &Ancestors) {
         if let Some(process) = ancestors.ended() {
             return say(&format!("stopping, because {process} has ended"));
         }
-        sleep(PARENT_CHECK_INTERVAL).await;
+        sleep(ancestors.check_interval()).await;
     }
 }
