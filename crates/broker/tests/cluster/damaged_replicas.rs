@@ -204,14 +204,14 @@ fn damaged_leader_yields_until_it_is_repaired() {
 
 #[test]
 fn new_replica_makes_its_leader_notice_damage() {
-    // The value, and the offset of the last batch in a segment.
-    for wound in [FLIP, Wound::Flip(6)] {
+    // The value, a higher offset in the last batch of a segment, and a lower one in the first.
+    for (offset, wound) in [(2, FLIP), (2, Wound::Flip(6)), (3, Wound::Flip(7))] {
         simulate_one(4, FOUR, async |site| {
             fill(site, &[]).await;
             site.write(EVENTS, &["k"; 300]).await;
             site.stop(4).await;
             site.wound_at(4, EVENTS, 0, Wound::LostFolder);
-            site.wound_at(2, EVENTS, 2, wound);
+            site.wound_at(2, EVENTS, offset, wound);
             site.start(4).await;
             site.wait_until_in_sync(EVENTS).await;
             assert_whole(site, &[&VALUES[..], &["k"; 300]].concat()).await;

@@ -158,7 +158,7 @@ impl Segment {
     }
 
     /// Returns the first batch from `position` on for which `wanted` is true. `position` comes from the index, or is 0.
-    /// Skips damaged batches before `offset`.
+    /// Skips damaged batches before `offset`, and fails if one of them may be the batch with that offset.
     fn scan(
         &self,
         position: u64,
@@ -172,13 +172,17 @@ impl Segment {
         let mut walk =
             BatchWalk::new(Arc::clone(&file), position, end, LOOKUP_BYTES).waiting(waiting).skipping(corrupt);
         let mut previous = (position, self.base_offset);
+        // No checksum covers the offset of a batch. One that has become lower would pass for a gap of compaction.
+        let mut next_offset = self.base_offset;
+        let mut has_passed_overlap = false;
+        let overlap = || invalid_batch("the offsets of two batches overlap").into();
         loop {
             let Some(header) = walk.header()? else {
                 if position > 0 && walk.position() == position {
                     return Err(ScanError::Index);
                 }
                 if walk.position() >= end {
-                    return Ok(None);
+                    return if has_passed_overlap && offset < self.next_offset() { Err(overlap()) } else { Ok(None) };
                 }
                 if waiting == Waiting::Never {
                     return Err(io::Error::from(io::ErrorKind::WouldBlock).into());
@@ -192,8 +196,10 @@ impl Segment {
             };
             let batch = BatchPosition::new(&header, walk.position());
             if wanted(&batch).map_err(|IndexDamage| ScanError::Index)? {
-                return Ok(Some(batch));
+                return if has_passed_overlap && batch.base_offset > offset { Err(overlap()) } else { Ok(Some(batch)) };
             }
+            has_passed_overlap |= batch.base_offset < next_offset;
+            next_offset = batch.last_offset.plus(1);
             previous = (batch.position, batch.base_offset);
             walk.advance(&header);
         }

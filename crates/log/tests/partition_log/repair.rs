@@ -144,6 +144,17 @@ fn flipped_bit_in_any_field_costs_only_its_batch_and_is_repaired() {
 }
 
 #[test]
+fn lowered_offset_is_not_taken_for_a_gap_before_any_check() {
+    let disk = closed();
+    let batch_bytes = usize::try_from(reopen(&disk, true).reader().size_bytes()).unwrap() / BATCHES as usize;
+    // The batch with the offsets 3 to 5 now claims 2 to 4.
+    disk.flip_bit(&path(&segment_names(&disk)[0]), batch_bytes + 7);
+    let log = reopen(&disk, true);
+    let is_read = |offset| log.reader().read(Offset(offset), 1 << 20, END, true, Waiting::ForDisk).is_ok();
+    assert_eq!([0, 5, 6].map(is_read), [true, false, true]);
+}
+
+#[test]
 fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
     for entry in ["2 24", "2 27", "2 33", "2 36", "2 39", "6 30"] {
         let disk = disk(1);

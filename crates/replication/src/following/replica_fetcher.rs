@@ -634,16 +634,21 @@ impl FetcherTask {
             return Err(self.report_damage(partition, Offset(offset), &reason));
         }
         drop(headers);
+        // A leader that looks for an offset passes over its batch if damage has lowered the offset in its header.
+        let begins_behind_gap = batch_headers(&records).next().is_some_and(|it| it.base_offset > position.offset.0);
+        if begins_behind_gap && !partition.is_compacted() && self.is_damaged_at_leader(partition, position.offset).await
+        {
+            let reason = format!("the leader's batch at offset {} is damaged", position.offset);
+            return Err(self.report_damage(partition, position.offset, &reason));
+        }
         let Some(doubtful) = find_doubtful_batch(&records, position.offset) else { return Ok(records) };
         let is_plausible = if doubtful.is_contradicted {
             false
         } else if partition.is_compacted() && doubtful.last_offset < Offset(answer.high_watermark) {
             true
         } else if doubtful.last_offset < Offset(answer.high_watermark) {
-            // Only the leader sees the next batch, which may contradict this one.
-            let expected = doubtful.expected_offset..doubtful.expected_offset.plus(1);
-            let verified = Box::pin(sources::ask(&*self.peers, self.leader, partition, expected)).await;
-            verified.is_none_or(|answer| !answer.is_unreadable)
+            // Only the leader sees the next batch, which may contradict this one. It has verified a first one above.
+            doubtful.position == 0 || !self.is_damaged_at_leader(partition, doubtful.expected_offset).await
         } else {
             // Uncommitted records may follow a gap in a mirror, or while the high watermark is that of an old
             // checkpoint. Boxed, so that the task of a lane does not permanently reserve memory for this.
@@ -660,6 +665,12 @@ impl FetcherTask {
         let reason =
             format!("the leader's batch at offset {expected} has a damaged offset, and claims to end at {last}");
         Err(self.report_damage(partition, expected, &reason))
+    }
+
+    /// Has the leader verify the batch with an offset. One that cannot tell counts as intact.
+    async fn is_damaged_at_leader(&self, partition: &Partition, offset: Offset) -> bool {
+        let verified = Box::pin(sources::ask(&*self.peers, self.leader, partition, offset..offset.plus(1))).await;
+        verified.is_some_and(|answer| answer.is_unreadable)
     }
 
     /// Logs once that a partition cannot get past a batch, and returns the error with its remedy.
