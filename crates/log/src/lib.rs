@@ -32,6 +32,7 @@ mod open_files;
 mod open_options;
 mod partition_log;
 mod partition_metadata;
+mod placeholders;
 mod producer_account;
 mod producer_budget;
 mod producer_recovery;

@@ -1,12 +1,10 @@
-//! The batches with which a leader ends the transactions and producers of a cluster that it no longer hears from, and
-//! passes over offsets that it cannot copy.
+//! The batches with which a leader ends the transactions and producers of a cluster that it no longer hears from.
 
 use std::io;
 
 use bytes::Bytes;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::record_batch::BatchHeader;
-use dohle_protocol::record_filter::without_records;
 use dohle_protocol::transactions::{TransactionMarker, encode_producer_reset};
 
 use crate::following::FollowError;
@@ -15,12 +13,8 @@ use crate::partition_log::PartitionLog;
 use crate::producer_recovery;
 use crate::producer_state::{ProducerEntry, ProducerStates};
 
-/// The offsets of one batch without records. Two of them fit into a segment.
-const PLACEHOLDER_OFFSETS: i64 = 1 << 30;
-const PLACEHOLDERS_MAX: i64 = 1024;
-
 /// The batches that abort all open transactions.
-fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
+pub(crate) fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
     let open = producers.entries().filter(|(_, producer)| producer.transaction_start.is_some());
     let markers = open.map(|(id, producer)| {
         let marker = TransactionMarker { is_commit: false, coordinator_epoch: producer.coordinator_epoch.max(0) };
@@ -30,7 +24,7 @@ fn abort_markers(producers: &ProducerStates, now_ms: i64) -> Vec<Bytes> {
 }
 
 /// Joins batches of one record each, with offsets from `first` on.
-fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
+pub(crate) fn placed(batches: &[Bytes], first: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (offset, batch) in (first.0..).zip(batches) {
         bytes.extend(BatchHeader::decode(batch).expect("built by this broker").patched_prefix(offset, epoch.0));
@@ -77,32 +71,6 @@ impl PartitionLog {
         earlier.into_iter().for_each(|id| self.producers.set(id, None));
         self.count_producers();
         true
-    }
-
-    /// Returns batches without records that take up the offsets from the end of the log to `end`, so that no reader or
-    /// follower meets a gap. With `aborts`, the first ones abort the open transactions, whose markers may have had
-    /// these offsets. `None` if there are too few offsets for that, or too many for a few batches.
-    #[must_use]
-    pub fn placeholders(&self, end: Offset, epoch: LeaderEpoch, aborts: bool, now_ms: i64) -> Option<Bytes> {
-        let markers = if aborts { abort_markers(&self.producers, now_ms) } else { Vec::new() };
-        let mut bytes = placed(&markers, self.reader.log_end_offset(), epoch);
-        let first = self.reader.log_end_offset().0 + i64::try_from(markers.len()).ok()?;
-        if !(0..=PLACEHOLDER_OFFSETS * PLACEHOLDERS_MAX).contains(&(end.0 - first)) {
-            return None;
-        }
-        let template = BatchHeader::decode(&encode_producer_reset(now_ms)).expect("built by this broker");
-        for base_offset in (first..end.0).step_by(PLACEHOLDER_OFFSETS as usize) {
-            let last_offset_delta = i32::try_from((end.0 - base_offset).min(PLACEHOLDER_OFFSETS) - 1).ok()?;
-            let header = BatchHeader {
-                base_offset,
-                last_offset_delta,
-                partition_leader_epoch: epoch.0,
-                attributes: 0,
-                ..template
-            };
-            bytes.extend(without_records(&header));
-        }
-        Some(bytes.into())
     }
 
     /// Aborts the open transactions, because the rest of their records and their markers are lost.
