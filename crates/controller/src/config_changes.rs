@@ -58,7 +58,7 @@ pub(crate) fn incremental_alter_configs(
             let current = context.image.overrides(resource);
             let changed = apply(resource, &current, &operations)?;
             check(context, resource, current, &changed, requester)?;
-            mirrors.check_change(context.image, resource, &changed)?;
+            mirrors.check_change(context, resource, &changed)?;
             Ok(changed)
         });
     }
@@ -82,7 +82,7 @@ pub(crate) fn alter_configs(
             let gone = current.keys().filter(|name| !names.contains(*name)).map(|name| (name.clone(), None));
             let changed: Vec<NewValue> = set.chain(gone).collect();
             check(context, resource, current.clone(), &changed, requester)?;
-            mirrors.check_change(context.image, resource, &changed)?;
+            mirrors.check_change(context, resource, &changed)?;
             Ok(changed)
         });
     }

@@ -57,7 +57,7 @@ pub(crate) enum GroupRequest {
     Commit(Commit, Responder<CommitResult>),
     /// Commits offsets from the source of a mirror, if the filter has their topics. Each group gets a code.
     CopyOffsets(Vec<CopiedCommit>, TopicFilter, Responder<Vec<ErrorCode>>),
-    /// Lists the offsets in these topics that clients have committed since a time.
+    /// Lists the offsets in these topics that clients have committed since a time, and their share partitions.
     OwnOffsets(Arc<BTreeMap<TopicId, i64>>, Responder<Vec<OwnOffset>>),
     /// Checks for expired offsets, including those of these mirror topics.
     ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),

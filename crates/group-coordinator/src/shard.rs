@@ -264,7 +264,9 @@ impl ShardState {
                     commits.into_iter().map(|commit| offsets.copy(groups, context, commit, &mirrored)).collect();
                 context.effects.reply(responder, codes);
             }
-            GroupRequest::OwnOffsets(topics, responder) => context.effects.reply(responder, offsets.own(&topics)),
+            GroupRequest::OwnOffsets(topics, responder) => {
+                context.effects.reply(responder, offsets.own(groups, &topics))
+            }
             GroupRequest::ExpireCopies(topics, responder) => {
                 offsets.expire(groups, context, &topics);
                 context.effects.reply_at_once(responder, ());

@@ -94,7 +94,7 @@ impl Destination for MirrorDestination {
     }
 
     fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
-        Box::pin(self.groups.own_offsets(topics))
+        Box::pin(self.groups.own_offsets(topics, &self.share_state))
     }
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dohle_config::MirrorConfig;
+use dohle_config::{MirrorConfig, TopicConfig};
 use dohle_metadata::{ConfigResource, Image};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::mirrors::MirrorState;
 
 use crate::config_changes::NewValue;
-use crate::decision::ApiError;
+use crate::decision::{ApiError, Context};
 
 /// Checks that a client may add partitions to a topic.
 ///
@@ -52,21 +52,33 @@ impl MirrorConfigs {
     /// POLICY_VIOLATION, with the remedy.
     pub(crate) fn check_change(
         &mut self,
-        image: &Image,
+        context: &Context<'_>,
         resource: &ConfigResource,
         changed: &[NewValue],
     ) -> Result<(), ApiError> {
-        let ConfigResource::Topic(topic) = resource else { return Ok(()) };
+        let (image, ConfigResource::Topic(topic)) = (context.image, resource) else { return Ok(()) };
         let mirrored = image.topic(topic).and_then(|topic| image.mirrors().topic(topic.id));
         let Some(mirrored) = mirrored.filter(|it| it.state.follows_source()) else { return Ok(()) };
         let Some(config) = self.get(image, &mirrored.mirror_name) else { return Ok(()) };
-        let is_copied = |name: &str| config.copies_topic_config(name) && !mirrored.keeps_setting(name);
-        let Some((name, _)) = changed.iter().find(|(name, _)| is_copied(name)) else { return Ok(()) };
-        let message = format!(
-            "The mirror {} copies {name} of the topic {topic}. Change it at the source, or add it to \
-             mirror.topic.properties.exclude with `dohle mirror alter`.",
-            mirrored.mirror_name
-        );
+        let present = TopicConfig::resolve(&context.config.topic_defaults, &image.topic_overrides(topic));
+        // The mirror of a reversed topic leaves a higher limit alone. Only it knows how low the source's is.
+        let stays = |(name, value): &NewValue| {
+            let is_raised = value.as_ref().is_some_and(|value| present.compare_retention(name, value).is_ge());
+            !config.copies_topic_config(name) || (mirrored.keeps_setting(name) && is_raised)
+        };
+        let Some((name, _)) = changed.iter().find(|change| !stays(change)) else { return Ok(()) };
+        let mirror = &mirrored.mirror_name;
+        let message = if mirrored.keeps_setting(name) {
+            format!(
+                "The mirror {mirror} keeps {name} of the topic {topic} at least as high as at its source. To lower it, add \
+                 it to mirror.topic.properties.exclude with `dohle mirror alter`."
+            )
+        } else {
+            format!(
+                "The mirror {mirror} copies {name} of the topic {topic}. Change it at the source, or add it to \
+                 mirror.topic.properties.exclude with `dohle mirror alter`."
+            )
+        };
         Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
 }

@@ -152,8 +152,13 @@ impl Fixture {
     }
 
     fn set(&mut self, name: &str) -> i16 {
-        let configs = vec![AlterableConfig { name: name.to_owned(), config_operation: 0, value: Some("2".to_owned()) }];
-        let resources = vec![AlterConfigsResource { resource_type: TOPIC, resource_name: "t".to_owned(), configs }];
+        self.set_to("t", name, "2")
+    }
+
+    fn set_to(&mut self, topic: &str, name: &str, value: &str) -> i16 {
+        let configs =
+            vec![AlterableConfig { name: name.to_owned(), config_operation: 0, value: Some(value.to_owned()) }];
+        let resources = vec![AlterConfigsResource { resource_type: TOPIC, resource_name: topic.to_owned(), configs }];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
         let response = self.0.controller.incremental_alter_configs(&request, &Requester::Node);
         self.0.commit();
@@ -339,6 +344,15 @@ fn reversal_needs_the_same_topic_with_lower_epochs() {
     assert!(!it.fail("own", Diverged));
     it.update(1, |request| request.caught_up = vec![CaughtUpTopic { topic_id: own.0, complete_at_ms: 0 }]).unwrap();
     assert!(it.fail("own", Diverged));
+}
+
+#[test]
+fn retention_of_a_reversed_topic_is_lowered_only_if_its_mirror_would_not_undo_that() {
+    let mut it = Fixture::new();
+    it.reverse("own", it.id("own"), 2).unwrap();
+    assert_eq!(["-1", "-1", "2"].map(|value| it.set_to("own", "retention.ms", value)), [0, 0, POLICY_VIOLATION]);
+    it.alter(with_setting(Alter, "mirror.topic.properties.exclude", "retention.ms")).unwrap();
+    assert_eq!(it.set_to("own", "retention.ms", "2"), 0);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::groups::Groups;
 use crate::offsets::commit::Commit;
 use crate::offsets::store::CommittedOffset;
 use crate::offsets::{OffsetManager, tombstone};
+use crate::share::describe::initialized_partitions;
 
 /// The offsets that a group has at the source.
 #[derive(Clone, Debug)]
@@ -26,8 +27,8 @@ pub(crate) struct CopiedCommit {
 }
 
 impl OffsetManager {
-    /// The offsets in these topics that clients have committed since a time for each.
-    pub(crate) fn own(&self, topics: &BTreeMap<TopicId, i64>) -> Vec<OwnOffset> {
+    /// The offsets in these topics that clients have committed since a time for each, and all their share partitions.
+    pub(crate) fn own(&self, groups: &Groups, topics: &BTreeMap<TopicId, i64>) -> Vec<OwnOffset> {
         let is_own = |it: &CommittedOffset| {
             !it.is_copied
                 && topics.get(&TopicId(it.topic_id)).is_some_and(|since_ms| it.commit_timestamp_ms >= *since_ms)
@@ -38,10 +39,20 @@ impl OffsetManager {
             for (index, own) in all.filter(|(_, it)| is_own(it)) {
                 found.push(OwnOffset {
                     group_id: group_id.to_string(),
+                    is_share_group: false,
                     topic_id: own.topic_id,
                     partition_index: *index,
                 });
             }
+        }
+        for group in groups.iter() {
+            let partitions = initialized_partitions(Some(group)).into_iter().filter(|(id, _)| topics.contains_key(id));
+            found.extend(partitions.map(|(topic_id, index)| OwnOffset {
+                group_id: group.id().to_string(),
+                is_share_group: true,
+                topic_id: topic_id.0,
+                partition_index: index.0,
+            }));
         }
         found
     }

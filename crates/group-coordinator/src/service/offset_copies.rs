@@ -8,7 +8,7 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::CopiedGroup;
 use dohle_protocol::messages::sync_mirror_response::{OwnOffset, RefusedGroup};
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, Truncations};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 
 use super::GroupCoordinator;
 use crate::cluster_view::TopicFilter;
@@ -52,15 +52,28 @@ impl GroupCoordinator {
         refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
     }
 
-    /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each.
+    /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each. Nothing
+    /// tells who has stored a share partition, so all are listed that have a start offset.
     ///
     /// # Errors
-    /// If a shard is loading, or has just moved.
-    pub async fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> Result<Vec<OwnOffset>, ErrorCode> {
+    /// If a shard is loading, or has just moved, or if a share partition cannot be read.
+    pub async fn own_offsets(
+        &self,
+        topics: BTreeMap<TopicId, i64>,
+        persister: &impl SharePersister,
+    ) -> Result<Vec<OwnOffset>, ErrorCode> {
         let topics = Arc::new(topics);
         let shards =
             self.0.runtime.request_all(|responder| GroupRequest::OwnOffsets(Arc::clone(&topics), responder)).await;
-        Ok(shards.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.error_code())?.concat())
+        let listed = shards.into_iter().collect::<Result<Vec<_>, _>>().map_err(|error| error.error_code())?.concat();
+        let (shares, mut found): (Vec<_>, Vec<_>) = listed.into_iter().partition(|own| own.is_share_group);
+        let reads = shares.into_iter().map(|own| async move {
+            let partition = (TopicId(own.topic_id), PartitionIndex(own.partition_index));
+            let (start_offset, _) = persister.progress(&own.group_id.as_str().into(), partition).await?;
+            Ok::<_, GroupError>((start_offset >= 0).then_some(own))
+        });
+        found.extend(try_join_all(reads).await.map_err(|error| error.code)?.into_iter().flatten());
+        Ok(found)
     }
 
     /// Removes the expired offsets of mirror topics. All that the source has in them must just have been copied.

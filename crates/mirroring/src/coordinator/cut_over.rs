@@ -16,7 +16,7 @@ use super::ends::{EndKind, SourceEnds};
 use super::groups::SourceGroups;
 use super::obstacles::Selection;
 use super::offsets::{explain, is_at_work_here};
-use super::own_offsets::OwnOffsets;
+use super::own_offsets::{OwnOffsets, OwnPartitions};
 use super::progress::Progress;
 use super::status::group_warning;
 use super::{Coordinator, POLL_INTERVAL};
@@ -264,7 +264,8 @@ impl Attempt<'_> {
         let predicate = "matches --copy-offsets, but has no offsets at the source. It keeps those that it has here";
         self.warnings.extend(unknown.map(|(id, _)| group_warning(&id, predicate).message));
         self.warnings.truncate(OBSTACLES_MAX);
-        let deletions = own.into_iter().map(|(id, partitions)| deletion(id, false, &partitions, i64::MAX)).collect();
+        let deletions =
+            own.into_iter().map(|(id, own)| deletion(id, own.is_share_group, &own.partitions, i64::MAX)).collect();
         let _history = self.coordinator.history.lock().await;
         let metadata_offset = self.coordinator.local.broker.image.load().metadata_offset();
         refused.extend(self.coordinator.send_offsets(deletions, metadata_offset).await);
@@ -284,7 +285,7 @@ impl Attempt<'_> {
     async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
         let own = self.coordinator.own_offsets(&self.selection.ids()).await;
         let mut own = own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))?;
-        own.retain(|id, partitions| {
+        own.retain(|id, OwnPartitions { partitions, .. }| {
             for (name, offsets) in read.groups.get(id).into_iter().flat_map(|group| &group.offsets) {
                 let Some(topic) = self.selection.topics.get(name) else { continue };
                 for offset in offsets {

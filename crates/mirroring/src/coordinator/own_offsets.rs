@@ -12,8 +12,17 @@ use super::progress::{ask, unfenced_brokers};
 use super::status::{Activity, group_warning};
 use crate::DestinationError;
 
-/// The ids of topics and the partitions, by group.
-pub(super) type OwnOffsets = BTreeMap<String, BTreeSet<(Uuid, i32)>>;
+/// Where a group has committed in this cluster.
+#[derive(Default)]
+pub(super) struct OwnPartitions {
+    /// The start offsets of a share group may also be copies.
+    pub(super) is_share_group: bool,
+    /// The ids of topics, and the partitions.
+    pub(super) partitions: BTreeSet<(Uuid, i32)>,
+}
+
+/// By group.
+pub(super) type OwnOffsets = BTreeMap<String, OwnPartitions>;
 
 impl Coordinator {
     /// Where the included groups have committed in these topics.
@@ -24,7 +33,9 @@ impl Coordinator {
         let responses = try_join_all(brokers.into_iter().map(|id| ask(&self.local, id, request.clone()))).await?;
         let mut found = OwnOffsets::new();
         for own in responses.into_iter().flat_map(|response| response.own_offsets) {
-            found.entry(own.group_id).or_default().insert((own.topic_id, own.partition_index));
+            let group = found.entry(own.group_id).or_default();
+            group.is_share_group = own.is_share_group;
+            group.partitions.insert((own.topic_id, own.partition_index));
         }
         found.retain(|id, _| self.source.config().includes_group(id));
         Ok(found)
@@ -36,7 +47,8 @@ impl Coordinator {
         let Ok(found) = self.own_offsets(&topics).await else { return };
         let predicate = "has committed offsets in this cluster, and keeps them. If that was a trial with the id of a group \
                          at the source, reset them after a failover";
-        let findings = found.keys().map(|id| group_warning(id, predicate)).collect();
+        let committed = found.iter().filter(|(_, own)| !own.is_share_group);
+        let findings = committed.map(|(id, _)| group_warning(id, predicate)).collect();
         self.local.status.lock().report(Activity::CopyingOffsets, findings);
     }
 }

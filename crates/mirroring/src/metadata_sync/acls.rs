@@ -314,19 +314,21 @@ impl Round<'_> {
                 wanted.insert(denial.clone())?;
             }
         }
-        self.want_moved_prefixes(copied, topics, wanted)?;
+        self.want_moved_prefixes(source, copied, topics, wanted)?;
         self.want_parts_of_removed_acls(copied, topics, wanted)
     }
 
     /// A prefix of which nothing follows the source any more belongs to this cluster. The denials that limit the grants
     /// of a moved prefix stay with these, whichever the source removes first.
     fn want_moved_prefixes(
-        &self,
+        &mut self,
+        source: &BTreeSet<Acl>,
         copied: &BTreeSet<Acl>,
         topics: &Topics<'_>,
         wanted: &mut WantedAcls<'_>,
     ) -> Result<(), SyncError> {
-        let present = copied.iter().filter(is_for_topics).filter(|acl| self.target.image.acls().contains(acl));
+        let image = self.target.image;
+        let present = copied.iter().filter(is_for_topics).filter(|acl| image.acls().contains(acl));
         let grants = present.clone().filter(|acl| !is_denial(acl) && topics.has_moved(acl));
         let grants: BTreeSet<_> = grants.map(Names::of).collect();
         let stays = |acl: &&Acl| {
@@ -335,7 +337,18 @@ impl Round<'_> {
             let covers_grant = is_denial(acl) && names.includes_any(&grants);
             covers_grant || ((topics.has_moved(acl) || is_within_grant) && !names.includes_any(&topics.mirrored))
         };
-        present.filter(stays).try_for_each(|acl| wanted.insert(acl.clone()))
+        for acl in present.filter(stays) {
+            let is_lifted = !source.contains(acl) && !wanted.acls.contains(acl);
+            if is_lifted && Names::of(acl).includes_any(&topics.mirrored) {
+                let copy = MirrorCopy::Acl(acl.clone());
+                let message = format!(
+                    "The {copy} stays until you remove it, although the source has: it limits the grants of a moved prefix."
+                );
+                self.findings.add(Warning, message);
+            }
+            wanted.insert(acl.clone())?;
+        }
+        Ok(())
     }
 
     /// Where a copied ACL goes, the topics that do not follow the source get one of their own if they depend on it.

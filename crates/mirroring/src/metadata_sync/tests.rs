@@ -468,6 +468,17 @@ fn denial_within_a_moved_prefix_stays_if_the_source_removes_it_before_the_grant(
 }
 
 #[test]
+fn denial_that_stays_for_a_moved_prefix_is_named_if_the_source_lifts_it() {
+    let (cluster, acls) = (Cluster::new(&[]), ["allow * read topic o~", "deny eve read topic *"]);
+    cluster.settle(&source(&["a", "other"], &acls));
+    let topics = Some(vec![AlteredTopic { name: "other".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    assert!(!cluster.settle(&source(&["a", "other"], &acls)).contains("stays until you remove it"));
+    assert!(cluster.settle(&source(&["a", "other"], &acls[..1])).contains("stays until you remove it"));
+    cluster.assert_acls(&acls);
+}
+
+#[test]
 fn new_denial_reaches_the_topics_that_a_grant_has_come_to_cover() {
     let (cluster, grant) = (Cluster::with(&[], true), "allow * read topic o~");
     cluster.settle(&source(&["other"], &[grant]));

@@ -1,5 +1,5 @@
-//! A client reads a mirror, whose batches have other leader epochs than its metadata, and passes the control batch
-//! that resets the producers.
+//! A client reads a mirror, whose batches have other leader epochs than its metadata, and passes the batch without
+//! records that fills a gap, and the control batch that resets the producers.
 
 use std::fs;
 
@@ -39,7 +39,8 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
     let writer = Observer::new(source)?;
     writer.create_topic(TOPIC, 1, &[])?;
     let mut sent = writer.send_numbered(TOPIC, 0, "first", 10)?;
-    destination.mirror(&format!("create --source {source} --topics {TOPIC} --config mirror.replication.factor=2"))?;
+    let settings = "--config mirror.replication.factor=2 --config mirror.topic.properties.exclude=retention.ms";
+    destination.mirror(&format!("create --source {source} --topics {TOPIC} {settings}"))?;
 
     let bootstrap = &destination.nodes[1].address();
     let start =
@@ -56,10 +57,14 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
     sent.extend(writer.send_numbered(TOPIC, 0, "elected", 10)?);
     reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the election")?;
 
+    skip_offsets(source, &writer, destination)?;
+    sent.extend(writer.send_numbered(TOPIC, 0, "later", 5)?);
+    reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the gap")?;
+
     destination.mirror("stop --force")?;
     // As the manual says, this library takes every control record for an ordinary one.
     if family.name() == "kafka-go" {
-        sent.push(Record { partition: 0, offset: 20, key: Some("\0\0\x27\x10".to_owned()), value: "\0".repeat(6) });
+        sent.push(Record { partition: 0, offset: 30, key: Some("\0\0\x27\x10".to_owned()), value: "\0".repeat(6) });
     }
     sent.extend(destination.observer.send_numbered(TOPIC, 0, "stopped", 60 - sent.len())?);
     same("the records of the live reader", &sent, &finish(reader, sent.len())?)?;
@@ -71,6 +76,21 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
 pub(super) fn finish(reader: Running, count: usize) -> Result<Vec<Record>> {
     reader.wait_for_lines("received\t", count, PATIENCE)?;
     Ok(received(&Event::parse_all(&reader.succeed(PATIENCE)?.output)?))
+}
+
+/// Lets the source delete the offsets 20 to 24 before they are copied. The mirror then ends with their placeholder.
+fn skip_offsets(source: &str, writer: &Observer, destination: &Destination) -> Result<()> {
+    eventually("the first copy", true, || Ok(destination.describe(TOPIC)?["topics"][0]["has_caught_up"].clone()))?;
+    destination.mirror("pause")?;
+    writer.send_numbered(TOPIC, 0, "skipped", 5)?;
+    let file = destination.nodes.folder().join("offsets.json");
+    let partition = json!({"topic": TOPIC, "partition": 0, "offset": 25});
+    fs::write(&file, json!({"version": 1, "partitions": [partition]}).to_string())?;
+    call(&format!("kafka-delete-records --bootstrap-server {source} --offset-json-file {}", file.display()))?;
+    destination.mirror("resume")?;
+    eventually("the failure", "overtaken", || destination.failure(TOPIC))?;
+    destination.mirror("recover --truncate")?;
+    eventually("the gap", (0, 25), || destination.observer.watermarks(TOPIC, 0))
 }
 
 fn elect_other_broker(destination: &Destination) -> Result<()> {

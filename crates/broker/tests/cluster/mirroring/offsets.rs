@@ -122,6 +122,27 @@ fn offset_that_exists_only_here_needs_a_choice_and_is_named_without_the_source()
 }
 
 #[test]
+fn share_group_that_has_read_a_topic_only_here_needs_a_choice() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        let role = Role::GroupCoordinator(GROUP);
+        let lag = async |topic| west.ask(role, async |client| client.share_lag(GROUP, topic, 0).await).await.ok();
+        for topic in [TOPIC, "tried"] {
+            east.create_topic(topic, 1, &[]).await;
+            east.write((topic, 0), &["a", "b"]).await;
+        }
+        until(async || east.ask(role, async |it| it.alter_share_offset(GROUP, TOPIC, 1).await).await).await;
+        catch_up(east, west).await;
+        wait_for(async || lag(TOPIC).await, |lag| *lag == Some(1)).await;
+        until(async || west.ask(role, async |it| it.alter_share_offset(GROUP, "tried", 1).await).await).await;
+        let refusal = wait_for(async || west.try_to_cut_over().await, |it| it.as_ref().is_ok_and(|it| it.needs_choice));
+        assert!(refusal.await.unwrap().obstacles[0].contains(GROUP));
+        let choice = CutOverMirrorRequest { copied_groups: GROUP.into(), ..Default::default() };
+        assert_eq!(west.try_to_cut_over_with(choice).await.unwrap().stopping_topics.len(), 2);
+        assert_eq!([lag(TOPIC).await, lag("tried").await], [Some(1), Some(-1)]);
+    });
+}
+
+#[test]
 fn check_names_what_stays_behind() {
     simulate(
         6,
