@@ -207,6 +207,9 @@ pub(crate) async fn purge(site: &Site<'_>, is_over: &Cell<bool>) {
 async fn read_once(site: &Site<'_>, node: u8, partition: Partition, offset: i64, only_committed: bool) -> Answer<i64> {
     let placement = site.placement(partition).await?;
     let segments = site.segment_offsets(node, partition);
+    // A follower creates the empty segment that follows remote records before it serves these.
+    let is_follower = placement.leader_id != i32::from(node);
+    let may_be_restarting = is_follower && segments.len() == 1 && site.stored(node, partition, 0).entries.is_empty();
     let data = site.fetch(node, placement.leader_epoch, partition, offset, only_committed).await?;
     let code = error(data.error_code);
     tracing::debug!(node, ?partition, offset, ?code, data.log_start_offset, data.high_watermark, "fetched");
@@ -214,8 +217,6 @@ async fn read_once(site: &Site<'_>, node: u8, partition: Partition, offset: i64,
     let is_allowed = match code {
         ErrorCode::OffsetOutOfRange => {
             let is_passed = |segments: &[i64]| segments.last().is_some_and(|last| offset < *last);
-            // A follower creates the segment that follows remote records before it serves these.
-            let may_be_restarting = segments.len() == 1 && placement.leader_id != i32::from(node);
             offset < start_max
                 || may_be_restarting
                 || !is_passed(&segments)

@@ -99,6 +99,8 @@ pub(crate) struct Model {
     pub(crate) gapless_from: i64,
     /// The end of what consumers have got from a mirror.
     pub(crate) mirrored_end: i64,
+    /// The highest log start offset of a reversed mirror that keeps its older records.
+    pub(crate) kept_start: Option<i64>,
     /// The values that were sent, with their offsets if these are known. Empty if the producers do not report them.
     sent: BTreeMap<String, Option<i64>>,
     committed: BTreeMap<i64, Record>,

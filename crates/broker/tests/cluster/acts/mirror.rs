@@ -95,16 +95,21 @@ pub(crate) async fn check(stage: &Stage<'_>, mirror: &Site<'_>) {
     mirror.wait_until_running().await;
     for partition in mirrored(stage) {
         let start = until(async || source.log_start(partition).await).await;
-        let end = source.model(partition, |model| model.known_end());
-        until(async || {
+        let (end, kept_start) = source.model(partition, |model| (model.known_end(), model.kept_start));
+        let copy = until(async || {
             recover_if_overtaken(mirror).await;
             let copy = mirror.read(partition).await;
-            let has_caught_up = copy.start >= start && copy.end >= end;
+            let has_caught_up = (copy.start >= start || kept_start.is_some()) && copy.end >= end;
             let report = || format!("{partition:?} has {}..{} of {start}..{end}", copy.start, copy.end);
-            if has_caught_up { Ok(()) } else { Err((report(), mirror.describe().await)) }
+            if has_caught_up { Ok(copy) } else { Err((report(), mirror.describe().await)) }
         })
         .await;
-        mirror.count("log starts adopted by a mirror", start > 0);
+        if let Some(kept_start) = kept_start {
+            assert!(copy.start <= kept_start, "6: the reversed {partition:?} starts at {} of {kept_start}", copy.start);
+            mirror.count("older records kept by a reversal", copy.start < start);
+        } else {
+            mirror.count("log starts adopted by a mirror", start > 0);
+        }
     }
     join_all(mirrored(stage).into_iter().map(|partition| mirror.check_replicas(partition))).await;
     if stage.has_application(mirror) {
@@ -261,10 +266,12 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
     let stragglers = Application::new(former, stage.position(former), &is_reversed);
     stragglers.is_leaving.set(true);
     let stragglers = stage.has_application(former).then_some(&stragglers);
+    // The models of both clusters are one from here on, and cannot express the gaps of an archive that is overtaken.
+    let keeps_history = !former.one_in(3);
+    let follows_retention = |topic: &str| topic == ARCHIVE || !keeps_history;
     let reversal = async {
         former.pause(2500).await;
-        // The models of both clusters are one from here on, so they must have the same records.
-        let plan = former.reverse_with(source, topics(stage).len(), false, true).await;
+        let plan = former.reverse_with(source, topics(stage).len(), false, follows_retention).await;
         is_reversed.set(true);
         plan
     };
@@ -272,12 +279,17 @@ pub(super) async fn reverse(stage: &Stage<'_>) {
         let (_, plan) = join!(join_all(stragglers.map(Application::produce)), reversal);
         // The archive may be overtaken.
         let is_settled = |topic: &DescribedTopic| topic.has_caught_up || topic.name == ARCHIVE;
-        wait_for(async || recover_by_plan(former, &plan).await, |topics| topics.iter().all(is_settled)).await;
+        // A node that has not heard of the reversal describes no topic.
+        let are_settled = |topics: &Vec<DescribedTopic>| topics.len() == plan.len() && topics.iter().all(is_settled);
+        wait_for(async || recover_by_plan(former, &plan).await, are_settled).await;
         former.wait_for_offsets().await;
         former.count("reversals", 1);
         for partition in mirrored(stage) {
             let own = former.model(partition, |model| model.clone());
-            source.model(partition, |model| model.release_like(&own));
+            source.model(partition, |model| {
+                model.release_like(&own);
+                model.kept_start = (!follows_retention(partition.0)).then(|| own.start_max());
+            });
         }
         former.set_history(source.history());
         stage.move_to(source, Some(former));

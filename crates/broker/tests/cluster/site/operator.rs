@@ -215,7 +215,7 @@ impl Site<'_> {
         topic_count: usize,
         may_truncate: bool,
     ) -> Vec<ReversibleTopic> {
-        self.reverse_with(source, topic_count, may_truncate, false).await
+        self.reverse_with(source, topic_count, may_truncate, |_| false).await
     }
 
     pub(crate) async fn reverse_with(
@@ -223,7 +223,7 @@ impl Site<'_> {
         source: &Site<'_>,
         topic_count: usize,
         may_truncate: bool,
-        follows_retention: bool,
+        follows_retention: impl Fn(&str) -> bool,
     ) -> Vec<ReversibleTopic> {
         self.set_feature(DOHLE_VERSION, MIRRORS_FROM).await;
         let check = async || self.check_mirror(source, &[], true).await;
@@ -235,7 +235,7 @@ impl Site<'_> {
             source_leader_epoch: it.source_leader_epoch,
             source_base_epoch: it.source_base_epoch,
             stopped_at_ms: it.stopped_at_ms,
-            follows_retention,
+            follows_retention: follows_retention(&it.name),
             ..Default::default()
         });
         let topics = Some(topics.collect());
