@@ -17,10 +17,10 @@ cleanUpAfterTests()
 viewerTest('the plan names its bytes and its command, and the moves show their progress', url, async viewer => {
   await viewer.open('brokers')
   await viewer.follow('Balance')
-  await viewer.sees('2 → 1', '0 → 1', '1.8 MB', 'in 1 replica', /dohle rebalance --bootstrap-server \S+ --execute/)
+  await viewer.sees('2 → 1', '0 → 1', '1.8 MB', 'in 1 replica', /dohle rebalance --bootstrap-server \S+ --yes/)
   await viewer.audit()
   await viewer.follow('Plan to drain 1')
-  await viewer.sees('2 → 0', '3.6 MB', /dohle drain --bootstrap-server \S+ 1 --execute/)
+  await viewer.sees('2 → 0', '3.6 MB', /dohle drain --bootstrap-server \S+ 1 --yes/)
 
   const { child } = await cluster.start(/The plan changes/, 'rebalance', '--execute', '--throttle', '1KB')
   await viewer.finds('brokers?view=moves', 'dohle rebalance', 'of 1 move', '1.0 KB/s', 'orders', 'The command', '50')

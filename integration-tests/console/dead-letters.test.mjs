@@ -46,7 +46,7 @@ viewerTest('a wrong dead-letter topic is named, and letters are listed and sent 
   await viewer.open(list)
   await viewer.page.getByLabel('Select jobs:0:2').check()
   await viewer.submit('Send the selected again')
-  await viewer.sees('1 waiting letter', '1 other group of the topic jobs: billing', /dohle dead-letters .* --resend --execute jobs:0:2/s)
+  await viewer.sees('1 waiting letter', '1 other group of the topic jobs: billing', /dohle dead-letters .* --resend --yes jobs:0:2/s)
   await viewer.audit()
   await viewer.submit('Send again')
   await viewer.sees('Sent 1 record again.', 'Waiting (2)', 'All (3)')

@@ -34,7 +34,7 @@ pub use options::CertificatesOptions;
 use crate::authority::Authority;
 use crate::members::Member;
 use crate::report::Report;
-use crate::updater::MemberUpdater;
+use crate::updater::{Change, MemberUpdater};
 
 /// Makes or renews the certificates in a folder, and writes a report with the settings of the nodes to `out`. `now_ms`
 /// is the time in milliseconds since 1970, from which new certificates are valid.
@@ -48,9 +48,18 @@ use crate::updater::MemberUpdater;
 pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> Result<(), CertificatesError> {
     let now_s = now_ms.div_euclid(1000);
     let folder = std::path::absolute(&options.out).map_err(CertificatesError::reading(&options.out))?;
-    files::create_folder(&folder)?;
-    let _lock = files::Lock::on(&folder)?;
+    let _lock = if options.dry_run {
+        None
+    } else {
+        files::create_folder(&folder)?;
+        Some(files::Lock::on(&folder)?)
+    };
     let members = members::all(&folder, options)?;
+    if options.dry_run && files::read(&folder.join("ca/ca.pem"))?.is_none() {
+        let names = members.iter().map(|member| member.name.as_str());
+        let changes: Vec<_> = ["CA"].into_iter().chain(names).map(|name| (name, Change::New)).collect();
+        return report::write_preview(&changes, out).map_err(CertificatesError::Report);
+    }
     let (authority, is_new) = Authority::open(&folder.join("ca"), now_s)?;
     let updater = MemberUpdater {
         folder: &folder,
@@ -61,6 +70,11 @@ pub fn run(options: &CertificatesOptions, now_ms: i64, out: &mut dyn Write) -> R
         node_folder: options.node_folder.as_deref(),
         super_users: &properties::super_users(&members),
     };
+    if options.dry_run {
+        let changes = members.iter().map(|member| Ok((member.name.as_str(), updater.preview(member)?)));
+        let changes = changes.collect::<Result<Vec<_>, CertificatesError>>()?;
+        return report::write_preview(&changes, out).map_err(CertificatesError::Report);
+    }
     let mut states = Vec::new();
     for member in members {
         let result = updater.update(&member)?;

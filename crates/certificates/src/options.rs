@@ -34,6 +34,10 @@ pub struct CertificatesOptions {
     #[arg(long)]
     pub(crate) renew: bool,
 
+    /// Only list the certificates that would be made or renewed
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
     /// Folder on the nodes to which their files will be copied, for the paths in their settings
     #[arg(long, value_name = "FOLDER")]
     pub(crate) node_folder: Option<PathBuf>,

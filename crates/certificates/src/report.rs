@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::authority::Authority;
 use crate::certificate::day;
 use crate::members::{Kind, Member};
-use crate::updater::MemberState;
+use crate::updater::{Change, MemberState};
 
 /// The result of a run.
 pub(crate) struct Report<'a> {
@@ -62,4 +62,10 @@ impl Report<'_> {
         }
         Ok(())
     }
+}
+
+/// Lists what a run would do with each certificate.
+pub(crate) fn write_preview(changes: &[(&str, Change)], out: &mut dyn Write) -> io::Result<()> {
+    changes.iter().try_for_each(|(name, change)| writeln!(out, "{name}: would be {change}"))?;
+    writeln!(out, "Nothing was changed.")
 }

@@ -68,11 +68,7 @@ impl MemberUpdater<'_> {
     /// Makes and replaces what is needed in the folder of a member.
     pub(crate) fn update(&self, member: &Member) -> Result<MemberState, CertificatesError> {
         let folder = self.folder.join(&member.name);
-        let stem = match member.kind {
-            Kind::Node => Some("node"),
-            Kind::User => Some("user"),
-            Kind::Anyone => None,
-        };
+        let stem = stem_of(member);
         let path = |ending: &str| folder.join(format!("{}.{ending}", stem.unwrap_or_default()));
         let credentials = stem.map(|_| self.credentials(member, &path("key"), &path("pem"))).transpose()?;
         if let Some((credentials, _)) = &credentials {
@@ -130,6 +126,13 @@ impl MemberUpdater<'_> {
         Ok(MemberState { change, end_s, settings })
     }
 
+    /// What [`update`](Self::update) would do with the certificate of a member. Writes nothing.
+    pub(crate) fn preview(&self, member: &Member) -> Result<Change, CertificatesError> {
+        let path =
+            |ending| self.folder.join(&member.name).join(format!("{}.{ending}", stem_of(member).unwrap_or_default()));
+        Ok(self.credentials(member, &path("key"), &path("pem"))?.1)
+    }
+
     /// The key and the certificate that a member has, or new ones.
     fn credentials(&self, member: &Member, key: &Path, pem: &Path) -> Result<(Credentials, Change), CertificatesError> {
         let change = match (read(key)?, read(pem)?) {
@@ -161,6 +164,15 @@ impl MemberUpdater<'_> {
         } else {
             None
         }
+    }
+}
+
+/// The name of the files with the member's key and certificate, if it has any.
+fn stem_of(member: &Member) -> Option<&'static str> {
+    match member.kind {
+        Kind::Node => Some("node"),
+        Kind::User => Some("user"),
+        Kind::Anyone => None,
     }
 }
 

@@ -14,6 +14,7 @@ use dohle_config::{ConfigError, Origin, ServerConfig, Settings};
 use dohle_seams::Environment;
 use dohle_storage::JoinReport;
 use dohle_tls::{ClientTls, ServerTls};
+use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
 use crate::configuration::{self, HostSource};
@@ -38,6 +39,10 @@ pub(crate) struct CheckJoinOptions {
     /// Set a property, overriding the configuration file; may be repeated
     #[arg(long = "override", value_name = "NAME=VALUE")]
     overrides: Vec<String>,
+
+    /// Print everything as JSON
+    #[arg(long)]
+    json: bool,
 }
 
 /// Prints the obstacles, and fails if there are any.
@@ -63,8 +68,9 @@ pub(crate) fn run(options: &CheckJoinOptions, out: &mut dyn Write) -> anyhow::Re
         let effective = report.check_cluster(disk, &config, environment.clock.now_ms(), &pause);
         check_listeners(effective.as_ref().unwrap_or(&config), &environment, &mut report);
     }
+    let text = if options.json { format!("{:#}\n", as_json(&report)) } else { text(&report) };
     // Ignore errors such as a closed pipe.
-    let _ = out.write_all(text(&report).as_bytes());
+    let _ = out.write_all(text.as_bytes());
     Ok(if report.obstacles.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -138,6 +144,11 @@ fn check_listeners(config: &ServerConfig, environment: &Environment, report: &mu
             "If Kafka has a JAAS file, run this command with its KAFKA_OPTS. Otherwise change the login settings.";
         report.refuse(error.to_string(), remedy);
     }
+}
+
+fn as_json(report: &JoinReport) -> Value {
+    let obstacles = report.obstacles.iter().map(|it| json!({ "problem": it.problem, "remedy": it.remedy }));
+    json!({ "checked": report.checked, "notes": report.notes, "obstacles": Value::from_iter(obstacles) })
 }
 
 fn text(report: &JoinReport) -> String {

@@ -204,8 +204,12 @@ pub(crate) struct StatusOptions {
     #[arg(long, short, value_name = "FILE", global = true)]
     pub(crate) command_config: Option<PathBuf>,
 
-    /// Wait until the cluster answers and has no problems other than those of mirrors, and until the next step of a
-    /// migration is safe
+    /// Print everything as JSON, with null for what is unknown
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+
+    /// Wait until the cluster answers and has no problems that waiting cures, and until the next step of a migration is
+    /// safe
     #[arg(long)]
     pub(crate) wait: bool,
 

@@ -64,6 +64,11 @@ pub fn main(commit: &'static str) -> ExitCode {
     if let Some((tool, arguments)) = tool_of(line.iter().cloned()) {
         return dohle_tools::run(tool, &arguments);
     }
+    if let Some(tool) = tool_to_explain(&line) {
+        // Most of Kafka's tools fail after their help.
+        let _ = dohle_tools::run(tool, &["--help".to_owned()]);
+        return ExitCode::SUCCESS;
+    }
     let command_line = match CommandLine::read(&with_own_names(line)) {
         Ok(command_line) => command_line,
         Err(error) => {
@@ -142,6 +147,14 @@ fn tool_of(line: impl Iterator<Item = OsString>) -> Option<(&'static str, Vec<St
         }
     };
     Some((tool, line.map(|argument| argument.to_string_lossy().into_owned()).collect()))
+}
+
+/// The tool of Kafka in `dohle help TOOL`.
+fn tool_to_explain(line: &[OsString]) -> Option<&'static str> {
+    match line {
+        [_, help, name] if help == "help" => dohle_tools::named(name),
+        _ => None,
+    }
 }
 
 /// The name of one of Kafka's scripts, without its folder and `.sh`.

@@ -109,14 +109,15 @@ impl Monitoring {
 
     async fn respond<B>(&self, request: &Request<B>) -> Response<Full<Bytes>> {
         let (status, content_type, body) = match *request.method() {
-            Method::GET | Method::HEAD => self.page(request).await,
-            _ => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are supported\n".into()),
+            // HAProxy's checks use OPTIONS by default.
+            Method::GET | Method::HEAD | Method::OPTIONS => self.page(request).await,
+            _ => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET, HEAD and OPTIONS are supported\n".into()),
         };
         let mut response = Response::new(Full::new(body));
         *response.status_mut() = status;
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         if status == StatusCode::METHOD_NOT_ALLOWED {
-            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
         }
         response
     }

@@ -2,8 +2,10 @@
 //! something has happened.
 
 mod explanations;
+mod json;
 mod migration;
 mod mirrors;
+mod output;
 mod overview;
 mod report;
 mod steps;
@@ -19,9 +21,13 @@ use clap::Subcommand;
 use dohle_client::admin::{Finding, QuorumOutage};
 use dohle_client::{Admin, ClientError, Cluster, Properties};
 use dohle_protocol::ErrorCode;
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
+use serde_json::json;
 use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
+use output::Report;
 use overview::Overview;
 pub(crate) use text::printable;
 
@@ -59,60 +65,92 @@ pub(crate) enum Subject {
         /// Show each partition of this topic [default: the sums of all tiered topics]
         topic: Option<String>,
     },
-    /// List the connected clients, and say why some are throttled, denied or cannot log in
+    /// List the connected clients, and say why some are throttled, denied, refused or cannot log in
     Clients,
 }
 
-/// Prints the state of the cluster, and fails if something is wrong with it. With a subject, it fails only if the
-/// answer is incomplete.
+/// Prints the state of the cluster, and fails if something is wrong with it. With a subject, it fails if the
+/// answer is incomplete, or has such a finding.
 pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     ensure!(!options.wait || options.subject.is_none(), "--wait cannot be used with a subcommand");
     let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let cluster =
         Cluster::new(&properties(options)?, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
     let answer = runtime.block_on(ask(&Admin::new(cluster), options));
-    let (text, is_success) = answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
+    let Report { mut text, mut json, is_success } =
+        answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
+    if options.json {
+        json["as_of_ms"] = LiveClock.now_ms().into();
+        json["is_success"] = is_success.into();
+        text = format!("{json:#}\n");
+    }
     // Ignore errors such as a closed pipe.
     let _ = out.write_all(text.as_bytes());
     Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns the text to print, and whether the command succeeds.
-async fn ask(admin: &Admin, options: &StatusOptions) -> Result<(String, bool), ClientError> {
+async fn ask(admin: &Admin, options: &StatusOptions) -> Result<Report, ClientError> {
     let as_of = text::as_of_now();
-    let explained = match &options.subject {
-        None if options.wait => return overview::wait(admin, options.timeout.map(Duration::from_secs)).await,
-        None => return with_outage(admin, Overview::ask(admin).await.map(|overview| overview.shown())).await,
-        Some(Subject::Rebalances { group }) => explanations::rebalances(admin, group.as_deref()).await,
-        Some(Subject::Lag { group }) => explanations::lag(admin, group.as_deref()).await,
-        Some(Subject::Transactions { transactional_id }) => {
+    let Some(subject) = &options.subject else {
+        let report = if options.wait {
+            overview::wait(admin, options.timeout.map(Duration::from_secs)).await
+        } else {
+            let report = async { Ok(Overview::ask(admin).await?.into_report(admin).await) };
+            with_outage(admin, report.await).await
+        };
+        return Ok(with_visibility(admin, report?).await);
+    };
+    admin.cluster().reach().await?;
+    let report = match subject {
+        Subject::Rebalances { group } => explanations::rebalances(admin, group.as_deref()).await,
+        Subject::Lag { group } => explanations::lag(admin, group.as_deref()).await,
+        Subject::Transactions { transactional_id } => {
             explanations::transactions(admin, transactional_id.as_deref()).await
         }
-        Some(Subject::Replicas { topic }) => explanations::replicas(admin, topic.as_deref()).await,
-        Some(Subject::Tiering { topic }) => tiering::explain(admin, topic.as_deref()).await,
-        Some(Subject::Clients) => explanations::clients(admin).await,
+        Subject::Replicas { topic } => explanations::replicas(admin, topic.as_deref()).await,
+        Subject::Tiering { topic } => tiering::explain(admin, topic.as_deref()).await,
+        Subject::Clients => explanations::clients(admin).await,
     };
-    explained.map(|(text, is_complete)| (format!("{text}\n{as_of}\n"), is_complete))
+    let mut report = with_visibility(admin, report?).await;
+    report.text.push_str(&format!("\n{as_of}\n"));
+    Ok(report)
+}
+
+/// Brokers leave out what the user may not describe, and do not say so.
+async fn with_visibility(admin: &Admin, mut report: Report) -> Report {
+    let has_authorizer = Admin::new(admin.cluster().without_retries()).has_authorizer().await.ok();
+    report.json["has_authorizer"] = has_authorizer.into();
+    // A report with hidden parts has said that already.
+    if has_authorizer == Some(true) && report.json["hidden"][0].is_null() {
+        report
+            .text
+            .push_str("\nwith ACLs, this covers only the topics, groups and transactions that you may describe\n");
+    }
+    report
 }
 
 /// Adds to a bad report why no controller is active. A controller tells that, too, which has no report to give.
-async fn with_outage(admin: &Admin, shown: Result<(String, bool), ClientError>) -> Result<(String, bool), ClientError> {
+async fn with_outage(admin: &Admin, shown: Result<Report, ClientError>) -> Result<Report, ClientError> {
     // A second wait for addresses that are silent would tell nothing new.
-    if matches!(shown, Ok((_, true)) | Err(ClientError::TimedOut(_) | ClientError::Disconnected(_))) {
+    if matches!(
+        shown,
+        Ok(Report { is_success: true, .. }) | Err(ClientError::TimedOut(_) | ClientError::Disconnected(_))
+    ) {
         return shown;
     }
     let Some(QuorumOutage { cause, advice }) = admin.describe_quorum_outage().await else { return shown };
     let sentences = format!("{cause} {advice}").replace(". ", ".\n");
     let lines = sentences.lines().map(|sentence| format!("  {}\n", printable(sentence)));
     // The node knows which voters are missing, so its advice replaces the general one.
-    let (lines, general) =
-        (lines.collect::<String>(), format!("  {}\n", Finding::NoActiveController { error: None }.remedy()));
-    let text = match shown {
-        Ok((report, _)) if report.contains(&general) => report.replace(&general, &lines),
-        Ok((report, _)) => format!("{report}\nthe metadata quorum\n{lines}"),
-        Err(_) => format!("the metadata quorum\n{lines}"),
+    let finding = Finding::NoActiveController { error: None };
+    let (lines, general) = (lines.collect::<String>(), format!("  {}\n", finding.remedy()));
+    let (text, mut json) = match shown {
+        Ok(Report { text, json, .. }) if text.contains(&general) => (text.replace(&general, &lines), json),
+        Ok(Report { text, json, .. }) => (format!("{text}\nthe metadata quorum\n{lines}"), json),
+        Err(_) => (format!("the metadata quorum\n{lines}"), json!({ "findings": [json::finding(&finding)] })),
     };
-    Ok((text, false))
+    json["quorum_outage"] = json!({ "cause": cause, "remedy": advice });
+    Ok(Report { text, json, is_success: false })
 }
 
 /// Replaces the broker's message where that would not name the cause.

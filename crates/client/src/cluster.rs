@@ -12,6 +12,8 @@ use dohle_network::{Connect, Connector, ExpectedNode};
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::{ErrorCode, Message, Request};
+use dohle_seams::WallClock;
+use dohle_seams::live::LiveClock;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::catalog::{ClientKind, warnings};
@@ -104,6 +106,7 @@ struct Shared {
     /// `metadata.cluster.check.enable`
     checks_brokers: bool,
     report: fn(&str),
+    clock: Arc<dyn WallClock>,
     /// Never held while a call waits.
     state: Mutex<State>,
 }
@@ -142,10 +145,10 @@ impl Cluster {
         client_id: &str,
         report: fn(&str),
     ) -> Result<Self, PropertyError> {
-        Self::build(kind, properties, client_id, report, None)
+        Self::build(kind, properties, client_id, report, None, Arc::new(LiveClock))
     }
 
-    /// Like [`new`](Self::new), on another network than TCP, such as a simulated one.
+    /// Like [`new`](Self::new), on another network than TCP and with another clock, such as simulated ones.
     ///
     /// # Errors
     /// See [`new`](Self::new).
@@ -153,8 +156,9 @@ impl Cluster {
         properties: &Properties,
         client_id: &str,
         network: Arc<dyn Connect>,
+        clock: Arc<dyn WallClock>,
     ) -> Result<Self, PropertyError> {
-        Self::build(ClientKind::Admin, properties, client_id, |_| {}, Some(network))
+        Self::build(ClientKind::Admin, properties, client_id, |_| {}, Some(network), clock)
     }
 
     fn build(
@@ -163,6 +167,7 @@ impl Cluster {
         client_id: &str,
         report: fn(&str),
         network: Option<Arc<dyn Connect>>,
+        clock: Arc<dyn WallClock>,
     ) -> Result<Self, PropertyError> {
         // A warning may explain an error that follows.
         warnings(kind, properties).iter().for_each(|text| report(text));
@@ -189,6 +194,7 @@ impl Cluster {
             retry_backoff: properties.milliseconds("retry.backoff.ms", 100)?,
             checks_brokers: properties.flag("metadata.cluster.check.enable", true)?,
             report,
+            clock,
             state: Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared), operation: "fetchMetadata", deadline: None, retries: true, skipping: None })
@@ -213,6 +219,21 @@ impl Cluster {
     #[must_use]
     pub fn endpoint(&self) -> Endpoint {
         self.shared.endpoint
+    }
+
+    /// The time in milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.shared.clock.now_ms()
+    }
+
+    /// Connects to one of the bootstrap addresses, with one attempt at each. The next request uses that connection.
+    ///
+    /// # Errors
+    /// See [`open`](Self::open).
+    pub async fn reach(&self) -> Result<(), ClientError> {
+        let connection = self.without_retries().operation("connect").take_connection(Route::Any).await?;
+        self.return_connection(Route::Any, connection);
+        Ok(())
     }
 
     /// The value of `default.api.timeout.ms`, unless this handle has a shorter time.
@@ -488,10 +509,7 @@ impl Cluster {
     /// [`ClientError::Disconnected`] if no address answers, and the errors of TLS and the login.
     pub async fn open(&self, route: Route) -> Result<Connection, ClientError> {
         match route {
-            Route::Node(id) => {
-                let node = self.node(id).await?;
-                self.open_within(self.remaining(), (&node.host, node.port), self.expected_node(id)).await
-            }
+            Route::Node(id) => self.open_node(&self.node(id).await?, self.remaining()).await,
             Route::Any if self.shared.endpoint == Endpoint::Controller => self.open_active_controller().await,
             Route::Any => self.open_any().await,
         }
@@ -499,8 +517,22 @@ impl Cluster {
 
     /// Like [`open`](Self::open), for a task of its own. `None` if no metadata has named the node.
     pub(crate) fn opening(&self, id: i32) -> Option<impl Future<Output = Result<Connection, ClientError>> + use<>> {
-        let (node, expected, cluster) = (self.known_node(id)?, self.expected_node(id), self.clone());
-        Some(async move { cluster.open_within(None, (&node.host, node.port), expected).await })
+        let (node, cluster) = (self.known_node(id)?, self.clone());
+        Some(async move { cluster.open_node(&node, None).await })
+    }
+
+    /// A failure says where the address has come from, unless the user has named it.
+    async fn open_node(&self, node: &Node, time: Option<Duration>) -> Result<Connection, ClientError> {
+        let is_named = self.shared.bootstrap.iter().any(|(host, port)| *host == node.host && *port == node.port);
+        let opened = self.open_within(time, (&node.host, node.port), self.expected_node(node.id)).await;
+        opened.map_err(|error| match error {
+            // After a misrouted connection, the node is forgotten, and the error has said why.
+            ClientError::Disconnected(text) if !is_named && self.known_node(node.id).is_some() => {
+                let (text, id) = (text.trim_end_matches('.'), node.id);
+                ClientError::Disconnected(format!("{text}; node {id} has this address in its advertised.listeners"))
+            }
+            other => other,
+        })
     }
 
     /// The hosts and ports of the configuration.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use dohle_coordinator_runtime::footprint::{block_bytes, shared_bytes, text_bytes, texts_bytes};
 use dohle_protocol::messages::describe_rebalances_response::{DescribedCause, DescribedRebalance};
-use dohle_protocol::rebalances::RebalanceReason;
+use dohle_protocol::rebalances::{RebalanceReason, SLOW_POLL_REMEDY};
+use dohle_seams::LogRateLimiter;
 
 use crate::footprint::optional_texts_bytes;
 
@@ -75,6 +76,18 @@ impl Cause {
         reasons.dedup();
         let topics = |reason| changes.iter().filter(move |change| change.0 == reason).map(|change| change.1);
         reasons.into_iter().map(|reason| Self::new(reason).with_topics(topics(reason))).collect()
+    }
+
+    /// Warns if the member has polled too rarely.
+    pub(crate) fn warn_of_slow_poll(&self, group_id: &str) {
+        /// All groups share the log.
+        static LINES: LogRateLimiter = LogRateLimiter::new();
+        let is_slow = self.reason.is_slow_poll(self.client_reason.as_deref());
+        if let Some(MemberIdentity { client_id, client_host, .. }) = self.member.as_deref().filter(|_| is_slow) {
+            LINES.line(|held_back| {
+                tracing::warn!(group_id, client_id, client_host, held_back, "a member is late. {SLOW_POLL_REMEDY}");
+            });
+        }
     }
 
     fn describe(&self) -> DescribedCause {

@@ -1,5 +1,9 @@
 //! The reasons for which groups rebalance, as DescribeRebalances reports them.
 
+/// What cures a [slow poll](RebalanceReason::is_slow_poll).
+pub const SLOW_POLL_REMEDY: &str =
+    "The consumer took too long between two polls. Lower max.poll.records, or raise max.poll.interval.ms.";
+
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $code:literal => $summary:literal,)*) => {
         /// Why a group has rebalanced, or what has happened during a rebalance.
@@ -82,5 +86,18 @@ impl RebalanceReason {
     #[must_use]
     pub fn code(self) -> i8 {
         self as i8
+    }
+
+    /// Whether a consumer has taken too long between two polls. `client_reason` is what it has given for leaving: Java
+    /// and librdkafka leave by themselves when `max.poll.interval.ms` has passed.
+    #[must_use]
+    pub fn is_slow_poll(self, client_reason: Option<&str>) -> bool {
+        let is_timeout =
+            |text: &str| text.contains("poll timeout has expired") || text.contains("max.poll.interval.ms");
+        match self {
+            Self::MissedJoin | Self::MissedSync | Self::MissedRevocation => true,
+            Self::Left => client_reason.is_some_and(is_timeout),
+            _ => false,
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::record_batch::{
     with_log_append_time,
 };
 use crate::record_walk::walk_records;
+use crate::refusal_cause::RefusalCause;
 use crate::transactions::TransactionCheck;
 
 /// The rules of a topic for produced batches.
@@ -71,6 +72,8 @@ impl ValidatedBatch {
 pub struct ValidationError {
     /// The error code for the partition.
     pub code: ErrorCode,
+    /// The rule that the batch has broken.
+    pub cause: RefusalCause,
     /// A human-readable error message.
     pub message: String,
     /// Whether the response includes the message.
@@ -84,7 +87,12 @@ pub struct ValidationError {
 impl ValidationError {
     /// The content of the batch is invalid.
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), is_told: false, as_a_whole: false, record_errors: Vec::new() }
+        let (cause, message) = (RefusalCause::Invalid, message.into());
+        Self { code, cause, message, is_told: false, as_a_whole: false, record_errors: Vec::new() }
+    }
+
+    fn because(self, cause: RefusalCause) -> Self {
+        Self { cause, ..self }
     }
 
     /// The batch as a whole is malformed, too large, or corrupt.
@@ -107,7 +115,9 @@ impl From<BatchError> for ValidationError {
             BatchError::Record(_) => Self::new(ErrorCode::InvalidRecord, message),
             // Kafka does not handle these errors specifically.
             BatchError::Codec(_) | BatchError::Compressed(_) => Self::new(ErrorCode::UnknownServerError, message),
-            BatchError::TooLarge(_) | BatchError::Expands(_) => Self::as_a_whole(ErrorCode::MessageTooLarge, message),
+            BatchError::TooLarge(_) | BatchError::Expands(_) => {
+                Self::as_a_whole(ErrorCode::MessageTooLarge, message).because(RefusalCause::Expansion)
+            }
         }
     }
 }
@@ -253,6 +263,7 @@ fn check(
             ErrorCode::RecordListTooLarge,
             format!("the batch of {} bytes exceeds the segment size of {} bytes", bytes.len(), rules.segment_bytes),
         )
+        .because(RefusalCause::SegmentSize)
         .into());
     }
     let header = BatchHeader::decode(&bytes)?;
@@ -265,6 +276,7 @@ fn too_large(size: usize, limit: usize) -> ValidationError {
         ErrorCode::MessageTooLarge,
         format!("the batch of {size} bytes exceeds the maximum configured size of {limit} bytes"),
     )
+    .because(RefusalCause::Size)
 }
 
 /// The first version of Produce in which batches may use zstd (KIP-110).
@@ -324,9 +336,9 @@ impl RecordErrors {
         if self.count == 0 {
             return Ok(());
         }
-        let (code, message) = if self.timestamps {
+        let (code, cause, message) = if self.timestamps {
             let message = "One or more records have been rejected due to invalid timestamp";
-            (ErrorCode::InvalidTimestamp, message.to_owned())
+            (ErrorCode::InvalidTimestamp, RefusalCause::Timestamp, message.to_owned())
         } else {
             let shown: Vec<String> = self
                 .named
@@ -339,9 +351,9 @@ impl RecordErrors {
                 self.count,
                 shown.join(", ")
             );
-            (ErrorCode::InvalidRecord, message)
+            (ErrorCode::InvalidRecord, RefusalCause::MissingKey, message)
         };
-        Err(ValidationError { code, message, is_told: true, as_a_whole: false, record_errors: self.named })
+        Err(ValidationError { code, cause, message, is_told: true, as_a_whole: false, record_errors: self.named })
     }
 }
 
@@ -468,7 +480,7 @@ fn check_each(
             format!("record {expected} takes {size} bytes, and max.decompressed.message.bytes is {body_bytes_max}");
         // Kafka sends no message, but nothing else tells the producer which limit it has met.
         let error = ValidationError { is_told: true, ..ValidationError::new(ErrorCode::InvalidRecord, message) };
-        return Err(error.into());
+        return Err(error.because(RefusalCause::RecordSize).into());
     }
     if !in_order {
         let message = format!("the offset of record {expected} in the batch is not consecutive");

@@ -18,8 +18,8 @@ pub use sessions::{
 };
 pub use spans::DeadLetterCause;
 pub use window::{
-    AcquireLimits, AcquireMode, AcquiredRecords, Backoff, DeadLetterRange, DeliveryState, FetchPlan, LogBatch,
-    Settings, StateBatch, StateWrite, Window, WindowSummary,
+    AcquireLimits, AcquireMode, AcquiredRecords, Backoff, Blockage, DeadLetterRange, DeliveryState, FetchPlan,
+    LogBatch, Settings, StateBatch, StateWrite, Window, WindowSummary,
 };
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub(crate) struct Lock {
     /// What the member has said in an acknowledgement that could not be written. Unless it says something else, that
     /// applies when the lock ends, because a failure of the broker is none of the record.
     pub(crate) unwritten: Option<Outcome>,
+    /// Whether the member is closing its session. What it releases then has not failed, and gets no pause.
+    pub(crate) is_handed_over: bool,
 }
 
 /// How a delivery ends.
@@ -127,6 +129,11 @@ impl Span {
 
     pub(crate) fn is_paused(&self) -> bool {
         matches!(self.state, RecordState::Paused(_))
+    }
+
+    /// Whether the records have failed, and wait for the end of a pause or for a member.
+    pub(crate) fn awaits_retry(&self) -> bool {
+        self.is_paused() || (self.is_available() && self.delivery_count > 0)
     }
 
     /// Whether the start offset may pass it.

@@ -6,6 +6,7 @@
 
 mod acknowledging;
 mod acquiring;
+mod blocking;
 pub(crate) mod pausing;
 mod writing;
 
@@ -14,6 +15,7 @@ use std::time::Duration;
 use dohle_model::Offset;
 
 pub use acquiring::{AcquireLimits, AcquireMode, AcquiredRecords, FetchPlan, LogBatch};
+pub use blocking::Blockage;
 pub use pausing::Backoff;
 pub use writing::{DeadLetterRange, DeliveryState, StateBatch, StateWrite};
 
@@ -53,6 +55,11 @@ impl Settings {
     /// What becomes of records whose lock ends by itself, or with its session.
     fn unlocked(&self, lock: &Lock, delivery_count: i16) -> Outcome {
         lock.unwritten.unwrap_or_else(|| self.released(delivery_count))
+    }
+
+    /// The number of deliveries from which on a batch is split.
+    fn throttled_from(&self) -> i16 {
+        (self.delivery_count_limit.saturating_add(1) / 2).max(2)
     }
 
     /// Whether the delivery with this number is the last one of a record, and must be alone in its response. As in
@@ -98,6 +105,8 @@ pub struct Window {
     has_failed: bool,
     /// The start offset in the running write, if there is one.
     writing: Option<Offset>,
+    /// Whether the last fetch has taken a part of a batch that is split, or a last delivery.
+    has_delivered_throttled: bool,
     redeliveries: u64,
     expired_locks: u64,
 }
@@ -114,6 +123,7 @@ impl Window {
             is_start_due: false,
             has_failed: false,
             writing: None,
+            has_delivered_throttled: false,
             redeliveries: 0,
             expired_locks: 0,
         }
@@ -176,7 +186,7 @@ impl Window {
             match &span.state {
                 RecordState::Acquired(lock) if lock.expires <= now => {
                     let outcome = settings.unlocked(lock, span.delivery_count);
-                    span.state = settings.backoff.apply(outcome, span.delivery_count, now);
+                    span.state = settings.backoff.unlock(lock, outcome, span.delivery_count, now);
                     span.persistence = Persistence::Due;
                     self.expired_locks += span.count().unsigned_abs();
                 }
@@ -201,15 +211,6 @@ impl Window {
             redeliveries: self.redeliveries,
             expired_locks: self.expired_locks,
         }
-    }
-
-    /// The start offset, if it keeps the group from the records up to `log_end`: the window is full, and most of it is
-    /// finished. With pauses, no single record does that.
-    #[must_use]
-    pub fn blocking_offset(&self, log_end: Offset, settings: &Settings) -> Option<Offset> {
-        let WindowSummary { start_offset, in_flight, complete, .. } = self.summary();
-        let is_full = !settings.backoff.is_on() && self.room(settings) <= 0;
-        (is_full && self.end() < log_end.0 && complete > in_flight / 2).then_some(start_offset)
     }
 
     /// The number of ranges that the window keeps apart.

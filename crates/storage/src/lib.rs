@@ -88,7 +88,7 @@ pub fn run(
             let may_merge = |holder: &Path| {
                 ownership::keep(holder, || Ok(Adoption::check_taken_over(&live_disk(), holder, open_store)?))
             };
-            split::merge(&LIVE_FILES, &load(&options.config)?, &options.config, &may_merge, out)?;
+            split::merge(&LIVE_FILES, &load(&options.config)?, options, &may_merge, out)?;
             Ok(ExitCode::SUCCESS)
         }
         StorageCommand::Adopt(AdoptOptions { handover: options, finalize: true }) => {

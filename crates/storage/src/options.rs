@@ -50,6 +50,10 @@ pub struct SplitOptions {
     /// File to write for the controller [default: server-controller.properties beside server.properties]
     #[arg(long, value_name = "FILE")]
     pub controller_config: Option<PathBuf>,
+
+    /// Print what would be done, without doing it
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// The options of `merge`.
@@ -58,6 +62,10 @@ pub struct MergeOptions {
     /// Configuration file that the node had before the split
     #[arg(long, short, value_name = "FILE")]
     pub config: PathBuf,
+
+    /// Print what would be done, without doing it
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// The options of `adopt` and `release`.

@@ -136,7 +136,11 @@ fn run(
             for file in &options.config {
                 folders.push(load(file)?.metadata_log_dir);
             }
-            inspect::inspect(&folders, machine, terminal.out)
+            if options.json {
+                inspect::inspect(&folders, machine, &mut std::io::stderr(), Some(terminal.out))
+            } else {
+                inspect::inspect(&folders, machine, terminal.out, None)
+            }
         }
         RecoverCommand::Rebuild(options) => {
             on_node(&options.node, &mut |config, locked| rebuild(options, config, locked, machine, terminal))

@@ -31,7 +31,7 @@ use dohle_seams::{Disk, DiskLock};
 use self::configurations::Configurations;
 pub(crate) use self::files::{Files, inherit_access};
 use crate::log_directories;
-use crate::options::SplitOptions;
+use crate::options::{MergeOptions, SplitOptions};
 
 const VOTE: &str = "quorum-state";
 const IDENTITY: &str = "meta.properties";
@@ -121,6 +121,11 @@ pub(crate) fn split(
     }
     let configurations = Configurations::plan(disk, config, options, &target, is_decided || is_marked)?;
     let _lock = if is_shared && disk.facts(&target)?.is_some() { Some(lock(files, home, &target)?) } else { None };
+    let [broker, controller] = configurations.paths().map(Path::display);
+    if options.dry_run {
+        writeln!(out, "The metadata would be in {}, and the settings in {controller} and {broker}.", target.display())?;
+        return Ok(writeln!(out, "Nothing was changed.")?);
+    }
     if is_shared && disk.facts(&target)?.is_none() {
         files.create_folder(home, &target)?;
     }
@@ -128,7 +133,6 @@ pub(crate) fn split(
     let done =
         if is_shared { move_out(files, home, &target, is_decided) } else { mark(files, &config.log_dirs[0], &target) };
     done.context("the split is not complete: repeat the command")?;
-    let [broker, controller] = configurations.paths().map(Path::display);
     writeln!(out, "Split. The metadata is in {}. Start the controller and the broker:", target.display())?;
     let program = if is_kafkas { "kafka-server-start.sh" } else { "dohle server --config" };
     writeln!(out, "  {program} {controller}\n  dohle server --config {broker}")?;
@@ -216,7 +220,7 @@ fn remove_mark(files: &Files<'_>, directory: &Path) -> anyhow::Result<()> {
 pub(crate) fn merge(
     files: &Files<'_>,
     config: &ServerConfig,
-    file: &Path,
+    MergeOptions { config: file, dry_run }: &MergeOptions,
     may_merge: &dyn Fn(&Path) -> anyhow::Result<()>,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
@@ -241,6 +245,9 @@ pub(crate) fn merge(
     }
     if source.is_none() && marked.is_empty() {
         writeln!(out, "The node is not split, and its metadata is in {}.", home.display())?;
+    } else if *dry_run {
+        writeln!(out, "The metadata would be in {}, and the files of the split would be renamed.", home.display())?;
+        return Ok(writeln!(out, "Nothing was changed.")?);
     } else {
         let retired = configurations::retire(files, file);
         let done = match &source {

@@ -2,7 +2,8 @@
 //!
 //! Findings and the summary are written to stdout, the progress to stderr.
 
-use std::io::{IsTerminal, Write};
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,6 +17,7 @@ use dohle_log::{CheckedAmount, Finding, StoredLog, StoredLogs};
 use dohle_model::readable::{counted, size};
 use dohle_seams::live::ThreadPool;
 use dohle_seams::{Disk, Offload};
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 /// More partitions at a time would not make disks faster.
@@ -38,6 +40,10 @@ pub struct VerifyOptions {
     /// Log directory, or folder of a partition; several are possible
     #[arg(required = true, value_name = "FOLDER")]
     folders: Vec<PathBuf>,
+
+    /// Print the problems and the summary as JSON
+    #[arg(long)]
+    json: bool,
 }
 
 enum Event {
@@ -45,10 +51,42 @@ enum Event {
     Done(CheckedAmount),
 }
 
+/// Prints problems as they are found. There may be more than the memory holds.
+struct Problems<'a> {
+    out: &'a mut dyn Write,
+    is_json: bool,
+    count: usize,
+}
+
+impl Problems<'_> {
+    fn add(&mut self, text: &dyn Display, json: &Value) -> io::Result<()> {
+        self.count += 1;
+        match self.count {
+            _ if !self.is_json => writeln!(self.out, "{text}"),
+            1 => write!(self.out, "\n{json}"),
+            _ => write!(self.out, ",\n{json}"),
+        }
+    }
+
+    fn add_finding(&mut self, finding: &Finding) -> io::Result<()> {
+        let json = json!({
+            "path": finding.path.to_string_lossy(),
+            "position": finding.position,
+            "offset": finding.offset.map(|offset| offset.0),
+            "problem": finding.problem,
+            "consequence": finding.consequence,
+        });
+        self.add(finding, &json)
+    }
+}
+
 /// Checks all folders. Returns success if nothing is wrong.
 pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
-    let mut problems = 0;
+    if options.json {
+        write!(out, "{{\"problems\": [")?;
+    }
+    let mut problems = Problems { out, is_json: options.json, count: 0 };
     let mut logs = Vec::new();
     for folder in &options.folders {
         match StoredLogs::find(disk, folder) {
@@ -57,21 +95,22 @@ pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn W
                     let folder = folder.display();
                     note(&format!("{folder} is in use: the records that the node is writing are not checked"));
                 }
-                for finding in &found.findings {
-                    writeln!(out, "{finding}")?;
-                }
-                problems += found.findings.len();
+                found.findings.iter().try_for_each(|finding| problems.add_finding(finding))?;
                 logs.extend(found.logs);
             }
             Err(error) => {
-                writeln!(out, "{error}")?;
-                problems += 1;
+                problems.add(&error, &json!({ "path": folder.to_string_lossy(), "problem": error.to_string() }))?;
             }
         }
     }
-    let (verified, found) = verify(logs, out)?;
-    problems += found;
-    let CheckedAmount { partitions, segments, batches, records, bytes, kept_files } = verified;
+    let CheckedAmount { partitions, segments, batches, records, bytes, kept_files } = verify(logs, &mut problems)?;
+    let Problems { out, count: problems, .. } = problems;
+    let status = if problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    if options.json {
+        let checked = json!({ "partitions": partitions, "segments": segments, "batches": batches, "records": records, "bytes": bytes });
+        writeln!(out, "\n], \"checked\": {checked}, \"kept_files\": {kept_files}}}")?;
+        return Ok(status);
+    }
     if kept_files > 0 {
         let files = counted(kept_files, "file");
         writeln!(out, "{files} with data that earlier starts have removed from damaged logs (*.damaged)")?;
@@ -87,11 +126,11 @@ pub(crate) fn run(disk: &Arc<dyn Disk>, options: &VerifyOptions, out: &mut dyn W
         size(bytes),
         started.elapsed().as_secs_f64()
     )?;
-    Ok(if problems == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(status)
 }
 
-/// Checks the logs in parallel, the largest first. Returns what was checked, and the number of problems.
-fn verify(mut logs: Vec<StoredLog>, out: &mut dyn Write) -> anyhow::Result<(CheckedAmount, usize)> {
+/// Checks the logs in parallel, the largest first. Returns what was checked.
+fn verify(mut logs: Vec<StoredLog>, problems: &mut Problems<'_>) -> anyhow::Result<CheckedAmount> {
     logs.sort_by_key(|log| std::cmp::Reverse(log.size_bytes()));
     let count = logs.len() as u64;
     let total = logs.iter().map(StoredLog::size_bytes).sum();
@@ -104,9 +143,9 @@ fn verify(mut logs: Vec<StoredLog>, out: &mut dyn Write) -> anyhow::Result<(Chec
         pool.spawn(Box::new(move || verify_one(&log, &read, &sender)));
     }
     drop(sender);
-    let (verified, problems) = print(&events, &Progress::new(total, read), out)?;
-    anyhow::ensure!(verified.1 == count, "the check of a partition has failed");
-    Ok((verified.0, problems))
+    let (verified, done) = print(&events, &Progress::new(total, read), problems)?;
+    anyhow::ensure!(done == count, "the check of a partition has failed");
+    Ok(verified)
 }
 
 fn verify_one(log: &StoredLog, read: &AtomicU64, sender: &SyncSender<Event>) {
@@ -115,21 +154,19 @@ fn verify_one(log: &StoredLog, read: &AtomicU64, sender: &SyncSender<Event>) {
     let _ = sender.send(Event::Done(verified));
 }
 
-/// Prints findings as they arrive, and the progress. Returns what was checked, in how many logs, and the number of
-/// findings.
+/// Prints findings as they arrive, and the progress. Returns what was checked, and in how many logs.
 fn print(
     events: &Receiver<Event>,
     progress: &Progress,
-    out: &mut dyn Write,
-) -> anyhow::Result<((CheckedAmount, u64), usize)> {
-    let (mut verified, mut done, mut problems) = (CheckedAmount::default(), 0, 0);
+    problems: &mut Problems<'_>,
+) -> io::Result<(CheckedAmount, u64)> {
+    let (mut verified, mut done) = (CheckedAmount::default(), 0);
     let mut next_report = Instant::now() + progress.interval;
     loop {
         match events.recv_timeout(next_report.saturating_duration_since(Instant::now())) {
             Ok(Event::Finding(finding)) => {
                 progress.clear();
-                writeln!(out, "{finding}")?;
-                problems += 1;
+                problems.add_finding(&finding)?;
             }
             Ok(Event::Done(log)) => {
                 verified.add(&log);
@@ -139,17 +176,17 @@ fn print(
             Err(RecvTimeoutError::Disconnected) => break,
         }
         if Instant::now() >= next_report {
-            progress.report(problems);
+            progress.report(problems.count);
             next_report = Instant::now() + progress.interval;
         }
     }
     progress.clear();
-    Ok(((verified, done), problems))
+    Ok((verified, done))
 }
 
 fn note(text: &str) {
     // Ignore errors such as a closed pipe.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{text}");
 }
 
 /// The progress on stderr: a line that is replaced every second on a terminal, otherwise one every ten seconds.
@@ -162,7 +199,7 @@ struct Progress {
 
 impl Progress {
     fn new(total_bytes: u64, read_bytes: Arc<AtomicU64>) -> Self {
-        let is_terminal = std::io::stderr().is_terminal();
+        let is_terminal = io::stderr().is_terminal();
         Self { total_bytes, read_bytes, is_terminal, interval: Duration::from_secs(if is_terminal { 1 } else { 10 }) }
     }
 
@@ -172,7 +209,7 @@ impl Progress {
         let text =
             format!("{percent} % of {} checked, {}", size(self.total_bytes), counted(problems as u64, "problem"));
         if self.is_terminal {
-            let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
+            let _ = write!(io::stderr(), "\r\x1b[K{text}");
         } else {
             note(&text);
         }
@@ -180,7 +217,7 @@ impl Progress {
 
     fn clear(&self) {
         if self.is_terminal {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
+            let _ = write!(io::stderr(), "\r\x1b[K");
         }
     }
 }

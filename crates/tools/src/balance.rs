@@ -27,9 +27,11 @@ use self::options::Common;
 pub use self::options::{DrainOptions, RebalanceOptions};
 use self::run::{Halt, Run};
 use self::stalls::StallWatch;
+use crate::own_commands::print_json;
 use crate::signals::interrupted;
-use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
+use crate::tool::{Ended, Failure, Output, block_on, end};
 
+const CLIENT_ID: &str = "dohle-rebalance";
 /// How often the tool looks at what it waits for.
 const POLL: Duration = Duration::from_millis(250);
 /// How long a broker may take to show a change that the controller has confirmed.
@@ -41,8 +43,9 @@ pub fn rebalance(options: &RebalanceOptions) -> ExitCode {
     let goal = Goal::Balance { tolerance_percent: options.tolerance };
     let task = Task { goal, draining: BTreeSet::new(), timeout: Duration::from_secs(options.timeout.into()) };
     finish(block_on(async {
-        let admin = &connect(&options.common)?;
-        if options.common.cancel { cancel(admin, &task).await } else { task.perform(admin, &options.common).await }
+        let admin = &options.common.cluster.connect(CLIENT_ID).await?;
+        let common = &options.common;
+        if common.cancel { cancel(admin, &task, common.dry_run).await } else { task.perform(admin, common).await }
     }))
 }
 
@@ -52,21 +55,20 @@ pub fn drain(options: &DrainOptions) -> ExitCode {
     let timeout = Duration::from_secs(options.timeout.into());
     let task = Task { goal: Goal::Drain, draining: options.ids.iter().copied().collect(), timeout };
     finish(block_on(async {
-        let admin = &connect(&options.common)?;
-        if options.unregister {
+        let admin = &options.common.cluster.connect(CLIENT_ID).await?;
+        let is_dry_run = options.common.dry_run;
+        if options.unregister && is_dry_run {
+            removal::preview(admin, &task.draining).await?;
+        } else if options.unregister {
             removal::remove(admin, &task.draining, timeout).await?;
         } else if options.common.cancel {
-            cancel(admin, &task).await?;
-            cordons::lift(admin, &task.draining, timeout).await?;
+            cancel(admin, &task, is_dry_run).await?;
+            cordons::lift(admin, &task.draining, timeout, is_dry_run).await?;
         } else {
             return task.perform(admin, &options.common).await;
         }
         Ok(ExitCode::SUCCESS)
     }))
-}
-
-fn connect(options: &Common) -> Result<Admin, Failure> {
-    own_admin(options.bootstrap_server.as_deref(), options.command_config.as_deref(), "dohle-rebalance")
 }
 
 /// The client for questions to single brokers. With retries, a broker that has just died would hold up the run.
@@ -98,16 +100,18 @@ fn listed(ids: impl IntoIterator<Item: Display>, separator: &str) -> String {
 }
 
 /// Stops the run that is under way, or cleans up after one that was killed. A drain stops only a drain of its brokers.
-async fn cancel(admin: &Admin, task: &Task) -> Ended {
+async fn cancel(admin: &Admin, task: &Task, is_dry_run: bool) -> Ended {
     let journal = match admin.read_journal().await {
         Err(ClientError::Unsupported(_)) => None,
         journal => journal?,
     };
-    if journal.is_some_and(|it| task.draining.is_empty() || it.draining.iter().any(|id| task.draining.contains(&id.0)))
-    {
-        Run::take_over(admin, &task.draining, task.timeout).await?.cancel().await?;
-    } else {
-        say("There is no run to cancel.");
+    match journal.filter(|it| task.draining.is_empty() || it.draining.iter().any(|id| task.draining.contains(&id.0))) {
+        Some(journal) if is_dry_run => {
+            let (command, moves) = (journal.command(), counted(journal.running.len(), "move"));
+            say(format!("This would end `{command}`, cancel {moves}, and restore the throttles. Nothing was changed."));
+        }
+        Some(_) => Run::take_over(admin, &task.draining, task.timeout).await?.cancel().await?,
+        None => say("There is no run to cancel."),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -127,8 +131,18 @@ impl Task {
             let reasons = [plan.refusals, plan.remarks].concat().join("\n");
             return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
         }
+        let is_unknown = |id: &&i32| plan.survey.unregistered.contains(id) && !plan.survey.held.contains_key(id);
+        if let Some(id) = self.draining.iter().find(is_unknown) {
+            return Err(Failure::text(format!(
+                "No broker {id} is registered, or holds a replica. Nothing was changed."
+            )));
+        }
+        if options.json {
+            print_json(&report::as_json(&plan), &mut std::io::stdout())?;
+            return Ok(ExitCode::SUCCESS);
+        }
         report::show_plan(&plan, options)?;
-        if !options.execute {
+        if !options.yes {
             report::show_next_step(admin, &plan, self.goal).await?;
             return Ok(ExitCode::SUCCESS);
         }

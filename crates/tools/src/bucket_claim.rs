@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::recover_options::{ClusterOptions, confirm, finish};
+use crate::own_commands::{ClusterOptions, confirm, finish};
 use crate::tool::{Ended, block_on};
 
 /// The options of `dohle recover claim-bucket`.
@@ -31,7 +31,7 @@ pub fn claim_bucket(options: &ClaimBucketOptions) -> ExitCode {
 }
 
 async fn claim(options: &ClaimBucketOptions, input: &mut dyn BufRead, out: &mut dyn Write) -> Ended {
-    let admin = options.cluster.admin()?;
+    let admin = options.cluster.connect("dohle-recover").await?;
     let Some(problem) = admin.claim_bucket(true).await? else {
         writeln!(out, "This cluster knows the token of its bucket, so nothing was changed.")?;
         return Ok(ExitCode::SUCCESS);

@@ -9,11 +9,13 @@ use std::time::Duration;
 use clap::Args;
 use dohle_client::Admin;
 use dohle_client::admin::{ClusterDamage, DamagedRecords, counted};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::recover_options::{ClusterOptions, confirm, finish};
+use crate::own_commands::{ClusterOptions, confirm, finish, print_json};
 use crate::tool::{Ended, Failure, block_on};
 
+const CLIENT_ID: &str = "dohle-recover";
 const RIGHTS: &str = "Describe on the topic, and Alter on the cluster";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a long check says that it goes on.
@@ -24,6 +26,17 @@ const REPAIR_PATIENCE: Duration = Duration::from_secs(10);
 /// The options of `dohle recover check`.
 #[derive(Debug, Args)]
 pub struct CheckOptions {
+    #[command(flatten)]
+    selection: Selection,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+// A doc comment would replace the description of the command in its help.
+#[derive(Debug, Args)]
+struct Selection {
     #[command(flatten)]
     cluster: ClusterOptions,
 
@@ -40,7 +53,7 @@ pub struct CheckOptions {
 #[derive(Debug, Args)]
 pub struct AcceptLossOptions {
     #[command(flatten)]
-    selection: CheckOptions,
+    selection: Selection,
 
     /// Also give up records that a replica may have which does not answer
     #[arg(long)]
@@ -67,7 +80,7 @@ pub fn accept_loss(options: &AcceptLossOptions) -> ExitCode {
     finish(block_on(accept(options, &mut std::io::stdin().lock(), &mut std::io::stdout())), RIGHTS)
 }
 
-impl CheckOptions {
+impl Selection {
     /// The brokers of each selected partition.
     async fn replicas(&self, admin: &Admin) -> Result<BTreeMap<i32, Vec<i32>>, Failure> {
         let topic = &self.topic;
@@ -92,8 +105,8 @@ impl CheckOptions {
     }
 }
 
-async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
-    let admin = options.cluster.admin()?;
+async fn check(CheckOptions { selection: options, json }: &CheckOptions, out: &mut dyn Write) -> Ended {
+    let admin = options.cluster.connect(CLIENT_ID).await?;
     let replicas = options.replicas(&admin).await?;
     let before = options.damage(&admin).await?;
     let mut begun = admin.check_replicas(&options.topic, options.partition).await?;
@@ -111,25 +124,36 @@ async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
             break damage;
         }
         if pending > 0 && reported_at.elapsed() >= PROGRESS_INTERVAL {
-            writeln!(out, "Waiting for the checks of {}.", counted(pending, "replica"))?;
+            writeln!(std::io::stderr(), "Waiting for the checks of {}.", counted(pending, "replica"))?;
             reported_at = Instant::now();
         }
         sleep(POLL_INTERVAL).await;
     };
     let checked: usize = begun.values().map(Vec::len).sum();
-    writeln!(out, "Checked {} of {}.", counted(checked, "replica"), options.topic)?;
-    let mut is_well = damage.records.is_empty() && damage.omitted == 0;
-    for (index, brokers) in &replicas {
-        for broker in brokers.iter().filter(|broker| begun.get(broker).is_none_or(|indexes| !indexes.contains(index))) {
-            let topic = &options.topic;
-            writeln!(
-                out,
-                "Not checked: {topic}-{index} on broker {broker}, which is offline or runs another program."
-            )?;
-            is_well = false;
-        }
+    let is_unchecked = |(index, broker): &(i32, i32)| begun.get(broker).is_none_or(|indexes| !indexes.contains(index));
+    let all = replicas.iter().flat_map(|(index, brokers)| brokers.iter().map(|broker| (*index, *broker)));
+    let unchecked: Vec<_> = all.filter(is_unchecked).collect();
+    let repaired = damage.repaired_segments().saturating_sub(before.repaired_segments());
+    let is_well = damage.records.is_empty() && damage.omitted == 0 && unchecked.is_empty();
+    let (topic, status) = (&options.topic, if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    if *json {
+        let unchecked = unchecked.iter().map(|(index, broker)| json!({ "partition": index, "broker": broker }));
+        let result = json!({
+            "topic": topic,
+            "checked_replicas": checked,
+            "unchecked_replicas": Value::from_iter(unchecked),
+            "repaired_segments": repaired,
+            "damage": Value::from_iter(damage.records.iter().map(as_json)),
+            "omitted": damage.omitted,
+        });
+        print_json(&result, out)?;
+        return Ok(status);
     }
-    if let repaired @ 1.. = damage.repaired_segments().saturating_sub(before.repaired_segments()) {
+    writeln!(out, "Checked {} of {topic}.", counted(checked, "replica"))?;
+    for (index, broker) in unchecked {
+        writeln!(out, "Not checked: {topic}-{index} on broker {broker}, which is offline or runs another program.")?;
+    }
+    if repaired > 0 {
         writeln!(out, "Meanwhile, the brokers have repaired {}.", counted(repaired, "segment"))?;
     }
     for records in &damage.records {
@@ -141,11 +165,21 @@ async fn check(options: &CheckOptions, out: &mut dyn Write) -> Ended {
     if is_well {
         writeln!(out, "No damage remains.")?;
     }
-    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(status)
+}
+
+fn as_json(records: &DamagedRecords) -> Value {
+    json!({
+        "partition": records.partition.1,
+        "broker": records.broker,
+        "start_offset": records.offsets.start,
+        "end_offset": records.offsets.end,
+        "is_lost": records.is_lost_everywhere(),
+    })
 }
 
 async fn accept(options: &AcceptLossOptions, input: &mut dyn BufRead, out: &mut dyn Write) -> Ended {
-    let admin = options.selection.cluster.admin()?;
+    let admin = options.selection.cluster.connect(CLIENT_ID).await?;
     options.selection.replicas(&admin).await?;
     let damage = options.selection.damage(&admin).await?;
     let is_given_up =

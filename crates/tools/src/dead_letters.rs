@@ -1,6 +1,8 @@
 //! `dohle dead-letters`: lists the dead letters of a share group, and sends their records again. It is Dohle's own, and
 //! works on Apache Kafka, too.
 
+mod json;
+
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
 
@@ -11,8 +13,9 @@ use dohle_client::admin::{
 };
 
 use crate::escaping::escaped;
+use crate::own_commands::ClusterOptions;
 use crate::times::DateFormat;
-use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
+use crate::tool::{Ended, Failure, Output, block_on, end};
 
 const HELP: &str = "\
 Each record is sent once, also if the command is interrupted and repeated. The topic DEAD_LETTER_TOPIC.resent remembers
@@ -22,7 +25,7 @@ Examples:
   dohle dead-letters --group workers                              list the letters that wait
   dohle dead-letters --group workers jobs:0:6                     show one with its whole record
   dohle dead-letters --group workers --resend                     say what would be sent, and who would receive it
-  dohle dead-letters --group workers --resend --execute jobs:0:6  send one record again";
+  dohle dead-letters --group workers --resend --yes jobs:0:6      send one record again";
 
 /// A list shows so many bytes of a key, a value or a header.
 const SHOWN_BYTES_MAX: usize = 200;
@@ -40,13 +43,8 @@ pub struct DeadLettersOptions {
     #[arg(long, value_name = "GROUP")]
     group: String,
 
-    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-
-    /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, short, value_name = "FILE")]
-    command_config: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
 
     /// The topic with the letters [default: the group's errors.deadletterqueue.topic.name]
     #[arg(long, value_name = "TOPIC")]
@@ -56,13 +54,21 @@ pub struct DeadLettersOptions {
     #[arg(long, conflicts_with_all = ["resend", "records"])]
     all: bool,
 
-    /// Send the records back to their topic; without --execute, only say what that would do
+    /// Send the records back to their topic; without --yes, only say what that would do
     #[arg(long)]
     resend: bool,
 
     /// Do send them
-    #[arg(long, requires = "resend")]
-    execute: bool,
+    #[arg(long, short, visible_alias = "execute", requires = "resend")]
+    yes: bool,
+
+    /// Only show what would be sent, as without --yes
+    #[arg(long, requires = "resend", conflicts_with = "yes")]
+    dry_run: bool,
+
+    /// Print the letters as JSON, with their whole records in Base64
+    #[arg(long, conflicts_with = "resend")]
+    json: bool,
 
     /// Also send records that were perhaps sent before, or that are dated after their letter
     #[arg(long, requires = "resend")]
@@ -87,8 +93,7 @@ pub fn dead_letters(options: &DeadLettersOptions) -> ExitCode {
 }
 
 async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
-    let admin =
-        own_admin(options.bootstrap_server.as_deref(), options.command_config.as_deref(), "dohle-dead-letters")?;
+    let admin = options.cluster.connect("dohle-dead-letters").await?;
     let group = &options.group;
     let topic = match &options.dead_letter_topic {
         Some(topic) => topic.clone(),
@@ -115,18 +120,21 @@ async fn run(options: &DeadLettersOptions, output: &mut Output<'_>) -> Ended {
             writeln!(output.err, "Warning: {}", escaped(warning.as_bytes()))?;
         }
     }
-    if options.execute {
+    if options.yes {
         return resend(&mut listed, &letters, options.include_uncertain, output).await;
     }
     let sent_count = letters.len() - unsent.len();
     if options.records.is_empty() && !options.all {
         letters.clone_from(&unsent);
     }
+    if options.json {
+        return json::list(&mut listed, &letters, output.out).await;
+    }
     let bytes_max = if options.records.is_empty() { SHOWN_BYTES_MAX } else { usize::MAX };
     let code = list(&mut listed, &letters, bytes_max, output.out).await?;
     writeln!(output.out, "{} waiting, {sent_count} sent again.", counted(unsent.len(), "letter"))?;
     if options.resend {
-        writeln!(output.out, "Nothing was sent. Add --execute to send the records of the waiting letters.")?;
+        writeln!(output.out, "Nothing was sent. Add --yes to send the records of the waiting letters.")?;
     }
     Ok(code)
 }
@@ -153,17 +161,12 @@ async fn resend(
 /// Prints letters with their records. Fails in the end if one of these could not be read.
 async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize, out: &mut dyn Write) -> Ended {
     let times = DateFormat::new("yyyy-MM-dd HH:mm:ss")?;
-    // Each further letter of a partition without a leader would wait as long as the first.
-    let mut failed: Option<(&RecordName, String)> = None;
+    let mut reader = RecordReader::default();
     for letter in letters {
         let (name, state, time) = (&letter.record, listed.state(letter), times.format(letter.timestamp_ms));
         let deliveries = letter.delivery_count.map_or_else(String::new, |count| format!("  delivery {count}"));
         writeln!(out, "{name}  {state}  {time} UTC{deliveries}  {}", escaped(letter.cause.as_bytes()))?;
-        let content = match failed.as_ref().filter(|(it, _)| it.topic == name.topic && it.partition == name.partition) {
-            Some((_, message)) => Err(message.clone()),
-            None => listed.content(letter).await.map_err(|error| error.message()),
-        };
-        let record = match content {
+        let record = match reader.read(listed, letter).await {
             Ok(LetterContent::Original(record)) => record,
             Ok(LetterContent::Uncertain(record)) => {
                 writeln!(out, "  This record is dated after its letter, and may be another.")?;
@@ -179,7 +182,6 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
             }
             Err(message) => {
                 writeln!(out, "  The record was not read: {message}")?;
-                failed = Some((name, message));
                 continue;
             }
         };
@@ -191,7 +193,29 @@ async fn list(listed: &mut DeadLetters, letters: &[DeadLetter], bytes_max: usize
         }
         writeln!(out, "  value: {}", shown(record.value.as_ref(), bytes_max))?;
     }
-    Ok(if failed.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(reader.status())
+}
+
+/// Reads the records of letters, and keeps the last failure.
+#[derive(Default)]
+struct RecordReader(Option<(RecordName, String)>);
+
+impl RecordReader {
+    async fn read(&mut self, listed: &mut DeadLetters, letter: &DeadLetter) -> Result<LetterContent, String> {
+        let name = &letter.record;
+        // Each further letter of a partition without a leader would wait as long as the first.
+        if let Some((_, message)) =
+            self.0.as_ref().filter(|(it, _)| it.topic == name.topic && it.partition == name.partition)
+        {
+            return Err(message.clone());
+        }
+        let content = listed.content(letter).await.map_err(|error| error.message());
+        content.inspect_err(|message| self.0 = Some((name.clone(), message.clone())))
+    }
+
+    fn status(&self) -> ExitCode {
+        if self.0.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
 }
 
 fn shown(bytes: Option<&Bytes>, bytes_max: usize) -> String {

@@ -27,7 +27,7 @@ pub use self::options::MirrorOptions;
 use self::options::{Selection, Verb};
 use crate::escaping::escaped;
 use crate::signals::interrupted;
-use crate::tool::{Ended, Failure, Output, block_on, end, own_admin};
+use crate::tool::{Ended, Failure, Output, block_on, end};
 
 const CLIENT_ID: &str = "dohle-mirror";
 /// How often the tool looks at what it waits for.
@@ -41,11 +41,12 @@ const NAMED_MAX: usize = 10;
 #[must_use]
 pub fn mirror(options: &MirrorOptions) -> ExitCode {
     let ended = block_on(async {
-        let admin = own_admin(options.bootstrap_server.as_deref(), options.command_config.as_deref(), CLIENT_ID)?;
+        let admin = options.cluster.connect(CLIENT_ID).await?;
         // The others have nothing to say at a signal, which thus also ends them while their output is blocked.
-        let is_change = !matches!(options.verb, Verb::Check(_) | Verb::List | Verb::Describe(_) | Verb::Verify(_));
+        let is_change =
+            !matches!(options.verb, Verb::Check(_) | Verb::List { .. } | Verb::Describe(_) | Verb::Verify(_));
         tokio::select! {
-            ended = run(&admin, &options.verb) => ended,
+            ended = run(&admin, options) => ended,
             status = interrupted(), if is_change => {
                 tell("Interrupted. What was asked of the cluster may still happen: see `dohle mirror describe`.");
                 Ok(status)
@@ -55,22 +56,22 @@ pub fn mirror(options: &MirrorOptions) -> ExitCode {
     end(ended.map_err(explained), &mut Output { out: &mut io::stdout(), err: &mut io::stderr() })
 }
 
-async fn run(admin: &Admin, verb: &Verb) -> Ended {
+async fn run(admin: &Admin, MirrorOptions { verb, cluster }: &MirrorOptions) -> Ended {
     match verb {
-        Verb::Check(definition) => creation::check(admin, definition).await,
-        Verb::Create(definition) => creation::create(admin, definition).await,
+        Verb::Check(options) => creation::check(admin, options).await,
+        Verb::Create(options) => creation::create(admin, options).await,
         Verb::Alter(options) => settings::alter(admin, options).await,
-        Verb::List => description::list(admin).await,
+        Verb::List { json } => description::list(admin, *json).await,
         Verb::Describe(options) => description::describe(admin, options).await,
-        Verb::Verify(options) => verification::verify(admin, options).await,
-        Verb::Pause(selection) => states::change(admin, selection, MirrorOperation::Pause, "Paused").await,
-        Verb::Resume(selection) => states::change(admin, selection, MirrorOperation::Resume, "Resumed").await,
+        Verb::Verify(options) => verification::verify(admin, options, cluster).await,
+        Verb::Pause(options) => states::change(admin, options, MirrorOperation::Pause, "Paused").await,
+        Verb::Resume(options) => states::change(admin, options, MirrorOperation::Resume, "Resumed").await,
         Verb::Recover(options) => recovery::recover(admin, options).await,
         Verb::Stop(options) => stopping::stop(admin, options).await,
         Verb::Reverse(options) => reversal::reverse(admin, options).await,
-        Verb::Delete { mirror } => states::delete(admin, mirror).await,
-        Verb::ReadOnly(options) => states::make_read_only(admin, &options.topics).await,
-        Verb::Writable(options) => states::make_writable(admin, &options.topics).await,
+        Verb::Delete { mirror, dry_run } => states::delete(admin, mirror, *dry_run).await,
+        Verb::ReadOnly(options) => states::make_read_only(admin, options).await,
+        Verb::Writable(options) => states::make_writable(admin, options).await,
     }
 }
 
@@ -96,6 +97,13 @@ fn plain(text: impl Display) -> String {
 /// Prints a line of the result.
 fn say(line: impl Display) -> io::Result<()> {
     writeln!(io::stdout(), "{}", plain(line))
+}
+
+/// Ends a dry run with what the command would have done.
+fn preview(line: impl Display) -> Ended {
+    say(line)?;
+    say("Nothing was changed.")?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints progress or a problem to standard error.

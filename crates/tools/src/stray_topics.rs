@@ -5,22 +5,18 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
-use dohle_client::admin::StrayTopic;
-use dohle_client::{Admin, ClientError};
+use dohle_client::admin::{StrayTopic, counted};
+use serde_json::{Value, json};
 
+use crate::own_commands::{ClusterOptions, finish, print_json};
 use crate::table::Table;
-use crate::tool::{Ended, Failure, Output, block_on, end, optional_properties, prepare};
+use crate::tool::{Ended, Failure, block_on};
 
 /// The options of `dohle recover topics`.
 #[derive(Debug, Args)]
 pub struct StrayTopicOptions {
-    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-
-    /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
 
     /// Make a topic of the partitions with this name or topic id. Start all brokers first
     #[arg(long, value_name = "TOPIC")]
@@ -33,6 +29,14 @@ pub struct StrayTopicOptions {
     /// A setting of the topic, whose former ones are lost; may be repeated [default: no limit of retention]
     #[arg(long, value_name = "NAME=VALUE", requires = "restore", value_parser = setting)]
     config: Vec<(String, String)>,
+
+    /// Only show what --restore would do
+    #[arg(long, requires = "restore")]
+    dry_run: bool,
+
+    /// Print the list as JSON
+    #[arg(long, conflicts_with = "restore")]
+    json: bool,
 }
 
 fn setting(text: &str) -> Result<(String, String), &'static str> {
@@ -43,30 +47,18 @@ fn setting(text: &str) -> Result<(String, String), &'static str> {
 /// Runs `dohle recover topics`, and returns its exit status.
 #[must_use]
 pub fn stray_topics(options: &StrayTopicOptions) -> ExitCode {
-    let ended = block_on(run(options, &mut std::io::stdout())).map_err(|failure| match failure {
-        Failure::Client(error) if error.is_authorization_failure() => Failure::text(format!(
-            "{} The list needs Describe on the cluster, and --restore needs Alter.",
-            error.message()
-        )),
-        Failure::Client(ClientError::Unsupported(_)) => {
-            Failure::text("A broker runs Apache Kafka or an earlier release.")
-        }
-        Failure::Client(error) => Failure::text(error.message()),
-        other => other,
-    });
-    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+    finish(block_on(run(options, &mut std::io::stdout())), "Describe on the cluster, and Alter for --restore")
 }
 
 async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
-    let mut properties = optional_properties(options.command_config.as_deref())?;
-    match &options.bootstrap_server {
-        Some(servers) => properties.set("bootstrap.servers", servers),
-        None => properties.set_default("bootstrap.servers", "localhost:9092"),
-    }
-    let admin = Admin::new(prepare(&properties, "dohle-recover")?);
+    let admin = options.cluster.connect("dohle-recover").await?;
     let strays = admin.describe_stray_topics().await?;
     let Some(wanted) = &options.restore else {
-        list(&strays, out)?;
+        if options.json {
+            print_json(&json!({ "topics": Value::from_iter(strays.iter().map(as_json)) }), out)?;
+        } else {
+            list(&strays, out)?;
+        }
         return Ok(ExitCode::SUCCESS);
     };
     let matching: Vec<_> = strays.iter().filter(|it| it.name == *wanted || it.id.to_string() == *wanted).collect();
@@ -78,8 +70,17 @@ async fn run(options: &StrayTopicOptions, out: &mut dyn Write) -> Ended {
     let name = options.name.as_ref().unwrap_or(&stray.name);
     let mut configs = first_settings(name);
     configs.extend(options.config.iter().cloned());
-    admin.restore_topic(stray, name, &configs).await?;
     let settings: Vec<_> = configs.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if options.dry_run {
+        if admin.list_topics().await?.contains_key(name) {
+            return Err(Failure::text(format!("The topic {name} exists. Choose another name with --as.")));
+        }
+        let partitions = counted(stray.partitions.len(), "stray partition");
+        writeln!(out, "The topic {name} would be made of {partitions}, with {}.", settings.join(", "))?;
+        writeln!(out, "Nothing was changed.")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    admin.restore_topic(stray, name, &configs).await?;
     writeln!(out, "Restored the topic {name} with {}.", settings.join(", "))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -92,6 +93,13 @@ fn first_settings(topic: &str) -> BTreeMap<String, String> {
         _ => &[("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")],
     };
     settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn as_json(StrayTopic { name, id, partitions }: &StrayTopic) -> Value {
+    let replicas = partitions.iter().flat_map(|(index, replicas)| {
+        replicas.iter().map(move |(broker, size)| json!({ "partition": index, "broker": broker, "size_bytes": size }))
+    });
+    json!({ "topic": name, "topic_id": id.to_string(), "replicas": Value::from_iter(replicas) })
 }
 
 fn list(strays: &[StrayTopic], out: &mut dyn Write) -> std::io::Result<()> {

@@ -179,16 +179,6 @@ pub(crate) fn admin_of_brokers(options: &Options, client_id: &str) -> Result<Adm
     prepare(&properties, client_id).map(Admin::new)
 }
 
-/// Prepares to connect, for Dohle's own commands. The address defaults to that in the file, or to the local broker.
-pub(crate) fn own_admin(servers: Option<&str>, file: Option<&str>, client_id: &str) -> Result<Admin, Failure> {
-    let mut properties = optional_properties(file)?;
-    match servers {
-        Some(servers) => properties.set("bootstrap.servers", servers),
-        None => properties.set_default("bootstrap.servers", "localhost:9092"),
-    }
-    prepare(&properties, client_id).map(Admin::new)
-}
-
 /// Prepares to connect, for tools that report a wrong property without the name of its exception.
 pub(crate) fn prepare(properties: &Properties, client_id: &str) -> Result<Cluster, Failure> {
     Cluster::new(properties, client_id, warn).map_err(|error| Failure::Text(error.message()))

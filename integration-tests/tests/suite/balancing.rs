@@ -177,14 +177,14 @@ fn ends_with(finished: &Finished, status: i32, text: &str) -> Result<()> {
 fn fill_and_drain(server: Server<'_>) -> Result<()> {
     let mut scene = Scene::new(server, &["controller.quorum.auto.join.enable=true"])?.with_orders()?;
     let before = scene.replicas("orders")?;
-    scene.says("rebalance", "Add --execute")?;
+    scene.says("rebalance", "Add --yes")?;
     scene.refuses("guest", "rebalance", "needs Describe on the cluster")?;
     // In the end, the guest has the least rights that the manual names.
     scene.allow("--cluster --operation Alter --operation AlterConfigs", "may not describe, such as")?;
     scene.refuses("guest", "drain 2 --execute", "Allow it Describe on all topics")?;
     scene.has_voters(3)?;
     scene.refuses("guest", "drain 2 --unregister", "Allow it Describe on all topics")?;
-    scene.allow("--topic * --operation Describe --operation AlterConfigs", "Add --execute")?;
+    scene.allow("--topic * --operation Describe --operation AlterConfigs", "Add --yes")?;
     scene.says("drain 44", "No broker 44 is registered")?;
     scene.refuses("secure", "drain 2 3 --unregister", "no majority")?;
     scene.refuses("secure", "drain 2 3 --execute", "Too few brokers remain")?;
@@ -222,7 +222,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     scene.cluster.nodes.start(3)?;
     scene.says("rebalance", "Broker 3 is cordoned")?;
     scene.call("drain 3 --cancel")?;
-    scene.says("rebalance", "Add --execute")?;
+    scene.says("rebalance", "Add --yes")?;
     scene.has_settings(&[])
 }
 

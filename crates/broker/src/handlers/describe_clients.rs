@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use dohle_network::{ConnectionDescription, FailedLogin, Occurrences, ServerMonitor, shortened};
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::describe_clients_response::{ClientEntry, DenialEntry, FailedLoginEntry, ThrottleEntry};
+use dohle_protocol::messages::describe_clients_response::{
+    ClientEntry, DenialEntry, FailedLoginEntry, RefusalEntry, ThrottleEntry,
+};
 use dohle_protocol::messages::{DescribeClientsRequest, DescribeClientsResponse};
 use dohle_quotas::{QuotaKind, QuotaOwner, QuotaTable, Usage};
 use dohle_seams::OffloadExt;
@@ -20,6 +22,7 @@ use crate::accounting::metering::mutation_usage;
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
 use crate::authorization::denials::Denial;
+use crate::records::refusals::Refusal;
 use crate::request::response::{count_field, milliseconds_field};
 use crate::state::BrokerState;
 
@@ -78,6 +81,7 @@ fn describe(broker: &BrokerState, mut throttles: Vec<Usage>, clients_max: usize)
         throttles: throttles.iter().map(throttle).collect(),
         denials: broker.authorizer.iter().flat_map(|authorizer| authorizer.recent_denials()).map(denial).collect(),
         failed_logins: server.into_iter().flat_map(ServerMonitor::failed_logins).map(failed_login).collect(),
+        refusals: broker.refusals.list().into_iter().map(refusal).collect(),
     }
 }
 
@@ -151,6 +155,18 @@ fn failed_login((login, occurrences): (FailedLogin, Occurrences)) -> FailedLogin
         listener: login.listener.to_string(),
         client_id: login.client_id,
         reason: login.reason,
+        count: count_field(occurrences.count),
+        age_ms: milliseconds_field(occurrences.last.elapsed()),
+    }
+}
+
+fn refusal((refusal, occurrences): (Refusal, Occurrences)) -> RefusalEntry {
+    RefusalEntry {
+        topic_name: refusal.topic,
+        principal: refusal.principal,
+        address: refusal.address.to_string(),
+        client_id: refusal.client_id,
+        cause: refusal.cause.code(),
         count: count_field(occurrences.count),
         age_ms: milliseconds_field(occurrences.last.elapsed()),
     }

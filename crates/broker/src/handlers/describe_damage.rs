@@ -1,8 +1,12 @@
 //! DescribeDamage (API key 10028, ours): tells the console and `dohle status` which records the replicas of this broker
-//! lack, and how its checks are doing.
+//! lack, how its checks are doing, and what it has set aside.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use dohle_metadata::founding::Founding;
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::describe_damage_response::DamageEntry;
+use dohle_protocol::messages::describe_damage_response::{DamageEntry, OfflineReplica};
 use dohle_protocol::messages::{DescribeDamageRequest, DescribeDamageResponse};
 use dohle_replication::{DamageReport, Prospect};
 use dohle_security::Operation;
@@ -10,9 +14,9 @@ use dohle_security::Operation;
 use super::{Answer, RequestContext};
 use crate::authorization::access::Access;
 use crate::authorization::api::{Api, Authorization};
-use crate::request::response::milliseconds_field;
+use crate::request::response::{count_field, milliseconds_field};
 
-/// A response names this many ranges of records, and counts the others.
+/// A response has this many entries in each list. It counts the other ranges of records.
 const ENTRIES_MAX: usize = 1000;
 
 /// As in DescribeLogDirs, Describe on the cluster shows the replicas of all topics.
@@ -37,16 +41,36 @@ pub(crate) async fn handle(
     let ages = replicas.directories().iter().map(|directory| replicas.last_check_age(directory));
     let oldest_age = ages.collect::<Option<Vec<_>>>().and_then(|ages| ages.into_iter().max());
     let count = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
-    Answer::Now(DescribeDamageResponse {
+    let offline = replicas.offline_replicas(&context.image).into_iter().filter(|it| is_wanted(it.topic.as_str()));
+    let offline =
+        offline.map(|it| OfflineReplica { topic_name: it.topic.to_string(), partition_index: it.partition.0 });
+    let mut response = DescribeDamageResponse {
         error_code: ErrorCode::None.code(),
         omitted_entries: count(damage.len().saturating_sub(ENTRIES_MAX)),
         damage: damage.into_iter().take(ENTRIES_MAX).map(entry).collect(),
         pending_checks: count(pending_checks),
         last_check_age_ms: oldest_age.map_or(-1, milliseconds_field),
         repaired_segments: i64::try_from(replicas.repaired_segments()).unwrap_or(i64::MAX),
-        clock_lead_ms: replicas.clock_lead().map_or(-1, milliseconds_field),
-        clock_lag_ms: replicas.clock_lag().map_or(-1, milliseconds_field),
-    })
+        offline_replicas: offline.take(ENTRIES_MAX).collect(),
+        set_aside_bytes: count_field(replicas.directories().iter().map(|it| it.truncated_bytes()).sum()),
+        ..DescribeDamageResponse::default()
+    };
+    let rebuild = context.image.founding().and_then(Founding::rebuild).filter(|_| request.topic_name.is_none());
+    let replicas = Arc::clone(replicas);
+    Answer::Later(Box::pin(async move {
+        if replicas.clock_lead().or(replicas.clock_lag()).is_some() {
+            // All clocks may have jumped together, as when a laptop wakes up.
+            replicas.compare_clocks().await;
+            response.clock_lead_ms = replicas.clock_lead().map_or(-1, milliseconds_field);
+            response.clock_lag_ms = replicas.clock_lag().map_or(-1, milliseconds_field);
+        }
+        if let Some(rebuild) = rebuild {
+            let strays = replicas.stray_partitions(rebuild).await;
+            let names: BTreeSet<_> = strays.iter().map(|stray| stray.partition.topic.to_string()).collect();
+            response.stray_topic_names.extend(names.into_iter().take(ENTRIES_MAX));
+        }
+        response
+    }))
 }
 
 fn entry(DamageReport { topic_partition, offsets, prospect }: DamageReport) -> DamageEntry {

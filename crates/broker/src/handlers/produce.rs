@@ -127,7 +127,7 @@ pub(crate) fn handle<'a>(
                         let meter = context.meter.clone();
                         match context.broker.large_batches.run(records, rules, now_ms, meter).await {
                             Ok(batch) => Ok((partition, batch)),
-                            Err(error) => Err(invalid(error, &partition)),
+                            Err(error) => Err(invalid(context, error, &partition)),
                         }
                     }
                 });
@@ -331,7 +331,7 @@ fn check(
     let rules = validation_rules(partition.topic_partition(), &partition.config(), version);
     match validate_small(&records, &rules, now_ms, VALIDATED_AT_ONCE_BYTES_MAX) {
         Some(Ok(batch)) => Ok((partition, Batch::Validated(batch))),
-        Some(Err(error)) => Err(invalid(error, &partition)),
+        Some(Err(error)) => Err(invalid(context, error, &partition)),
         None => Ok((partition, Batch::Large(records, rules))),
     }
 }
@@ -353,13 +353,12 @@ fn note_not_hosted(
     context.broker.replicas.note_refusal(topic, index, &header, error);
 }
 
-fn invalid(error: ValidationError, partition: &Partition) -> PartitionOutcome {
-    let topic_partition = partition.topic_partition();
+fn invalid(context: &RequestContext<'_>, error: ValidationError, partition: &Partition) -> PartitionOutcome {
     // As in Kafka, these errors are the client's, and do not count as failures of the broker.
     if !matches!(error.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::CorruptMessage) {
         partition.traffic().add(TopicCount::FailedProduceRequests, 1);
     }
-    tracing::debug!(%topic_partition, error = error.code.code(), reason = error.message, "rejected a batch");
+    context.broker.refusals.add(context, partition.topic_partition(), &error);
     let refused = PartitionOutcome {
         record_errors: error.record_errors,
         ..PartitionOutcome::failed(error.code.code(), error.is_told.then_some(error.message))

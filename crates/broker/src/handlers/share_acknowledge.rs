@@ -61,6 +61,9 @@ pub(crate) async fn handle(
             batches.entry(id).or_default().extend(sent);
         }
     }
+    if epoch == FINAL_EPOCH {
+        manager.hand_over(&key);
+    }
     let pending = acknowledge(context, &mut TopicChecks::new(context), &key, batches, request.is_renew_ack);
     if epoch == FINAL_EPOCH {
         manager.close_session(&key);

@@ -97,6 +97,9 @@ fn serve(context: &RequestContext<'_>, mut request: ShareFetchRequest) -> Result
         }
         Err(error) => return Err(error.error_code()),
     };
+    if epoch == FINAL_EPOCH {
+        manager.hand_over(&key);
+    }
     let mut checks = TopicChecks::new(context);
     let acknowledged = acknowledge(context, &mut checks, &key, batches, request.is_renew_ack);
     let (mut session, mut partitions) = session.begin_fetch(context.access.as_ref().map(Access::rights));

@@ -150,7 +150,7 @@ impl NodeMonitor {
             let image = state.image.load();
             values.set(&BROKER_STATE, RUNNING);
             values.set(&BROKER_METADATA_OFFSET, image.metadata_offset());
-            partitions::partitions(values, &image, &state.replicas);
+            partitions::partitions(values, &image, &state.replicas, controller.has_controller());
             partitions::traffic(values, &state.replicas);
             partitions::directories(values, &state.replicas);
             partitions::compaction(values, &state.replicas);

@@ -12,12 +12,15 @@ use crate::outbound::replica_connections::ReplicaTraffic;
 pub(super) fn controller(values: &mut Values, controller: &ControllerHandle) {
     let image = controller.image();
     values.set(&ACTIVE_CONTROLLER, controller.is_active());
-    values.set(&ACTIVE_BROKERS, image.brokers().filter(|broker| !broker.fenced).count());
-    values.set(&FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
     values.set(&GLOBAL_TOPICS, image.topic_count());
     let partitions = image.partition_counts();
     values.set(&GLOBAL_PARTITIONS, partitions.all);
-    values.set(&OFFLINE_PARTITIONS, partitions.leaderless);
+    // Without an active controller, the metadata does not show that brokers have died.
+    if controller.has_controller() {
+        values.set(&ACTIVE_BROKERS, image.brokers().filter(|broker| !broker.fenced).count());
+        values.set(&FENCED_BROKERS, image.brokers().filter(|broker| broker.fenced).count());
+        values.set(&OFFLINE_PARTITIONS, partitions.leaderless);
+    }
     values.set(&PREFERRED_IMBALANCE, partitions.imbalanced);
     let run = image.balance_run();
     values.by_label(&BALANCING, Trigger::ALL.map(|trigger| (trigger.name(), run.trigger == Some(trigger))));

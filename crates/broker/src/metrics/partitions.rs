@@ -46,7 +46,8 @@ impl LeaderPartition {
     }
 }
 
-pub(super) fn partitions(values: &mut Values, image: &Image, replicas: &ReplicaManager) {
+/// Only an active controller changes an ISR. So unless the broker `has_controller`, what rests on the ISRs is left out.
+pub(super) fn partitions(values: &mut Values, image: &Image, replicas: &ReplicaManager, has_controller: bool) {
     let own = replicas.node_id();
     let mut led = Vec::new();
     let mut logs = Vec::new();
@@ -73,23 +74,27 @@ pub(super) fn partitions(values: &mut Values, image: &Image, replicas: &ReplicaM
         |is_counted: fn(&LeaderPartition) -> bool| led.iter().filter(|(_, partition, _)| is_counted(partition)).count();
     values.set(&LEADERS, led.len());
     values.set(&PARTITIONS, logs.len());
-    values.set(&UNDER_REPLICATED, count(LeaderPartition::is_under_replicated));
-    values.set(&UNDER_MIN_ISR, count(LeaderPartition::is_under_min_isr));
-    values.set(&AT_MIN_ISR, count(LeaderPartition::is_at_min_isr));
+    if has_controller {
+        values.set(&UNDER_REPLICATED, count(LeaderPartition::is_under_replicated));
+        values.set(&UNDER_MIN_ISR, count(LeaderPartition::is_under_min_isr));
+        values.set(&AT_MIN_ISR, count(LeaderPartition::is_at_min_isr));
+    }
     values.set(&REASSIGNING, count(|partition| partition.is_reassigning));
 
     let mut by_leader = |definition, value: fn(&LeaderPartition, &Partition) -> f64| {
         values.all(definition, led.iter().map(|(labels, led, partition)| (Arc::clone(labels), value(led, partition))));
     };
-    by_leader(&PARTITION_UNDER_REPLICATED, |led, _| led.is_under_replicated().number());
-    by_leader(&PARTITION_UNDER_MIN_ISR, |led, _| led.is_under_min_isr().number());
-    by_leader(&PARTITION_AT_MIN_ISR, |led, _| led.is_at_min_isr().number());
-    by_leader(&PARTITION_IN_SYNC, |led, _| led.in_sync.number());
+    if has_controller {
+        by_leader(&PARTITION_UNDER_REPLICATED, |led, _| led.is_under_replicated().number());
+        by_leader(&PARTITION_UNDER_MIN_ISR, |led, _| led.is_under_min_isr().number());
+        by_leader(&PARTITION_AT_MIN_ISR, |led, _| led.is_at_min_isr().number());
+        by_leader(&PARTITION_IN_SYNC, |led, _| led.in_sync.number());
+        by_leader(&TOPIC_IN_SYNC, |led, _| led.in_sync.number());
+        by_leader(&TOPIC_UNDER_REPLICATED, |led, _| led.is_under_replicated().number());
+    }
     by_leader(&PARTITION_REPLICAS, |led, _| led.replicas.number());
 
     by_leader(&TOPIC_REPLICAS, |led, _| led.replicas.number());
-    by_leader(&TOPIC_IN_SYNC, |led, _| led.in_sync.number());
-    by_leader(&TOPIC_UNDER_REPLICATED, |led, _| led.is_under_replicated().number());
     by_leader(&TOPIC_LEADER, |led, _| led.leader.0.number());
     by_leader(&TOPIC_LEADER_PREFERRED, |led, _| led.is_preferred.number());
     by_leader(&TOPIC_OFFSET, |_, partition| partition.high_watermark().0.number());

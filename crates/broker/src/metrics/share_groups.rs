@@ -56,7 +56,7 @@ pub(super) fn add_deliveries(values: &mut Values, state: &BrokerState) {
     add(&SHARE_EXPIRED_LOCKS, |it| it.expired_locks);
     values.set(&SHARE_PARTITIONS_OMITTED, snapshots.len() - shown.len());
     values
-        .all(&SHARE_BLOCKING_OFFSET, snapshots.iter().filter_map(|it| it.blocking_offset.map(|at| (labels(it), at.0))));
+        .all(&SHARE_BLOCKING_OFFSET, snapshots.iter().filter_map(|it| it.blockage.map(|at| (labels(it), at.offset.0))));
 
     let counts = state.share_partitions.acknowledgement_counts();
     let by_type = [
@@ -111,9 +111,10 @@ pub(crate) async fn health(
         let group = groups.entry(snapshot.group_id.to_string()).or_default();
         group.in_flight += signed(snapshot.acquired);
         group.redeliveries += signed(snapshot.redeliveries);
-        if let Some(offset) = snapshot.blocking_offset.filter(|_| group.blocking_records.len() < blocking_records_max) {
+        if let Some(blockage) = snapshot.blockage.filter(|_| group.blocking_records.len() < blocking_records_max) {
             let (topic_name, partition_index) = (snapshot.topic.to_string(), snapshot.partition.0);
-            group.blocking_records.push(BlockingRecord { topic_name, partition_index, offset: offset.0 });
+            let (offset, cause) = (blockage.offset.0, blockage.cause.code());
+            group.blocking_records.push(BlockingRecord { topic_name, partition_index, offset, cause });
         }
     }
     for (group_id, counts) in state.dead_letters.counts() {

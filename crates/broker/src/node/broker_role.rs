@@ -65,6 +65,7 @@ use crate::node::removed_directories::{self, RemovedDirectory};
 use crate::node::replica_directories::report_shortened;
 use crate::outbound::peers::{BrokerConnections, Routes};
 use crate::records::large_batches::LargeBatchValidator;
+use crate::records::refusals::Refusals;
 use crate::settings::sasl::SaslConfigError;
 use crate::settings::static_config::StaticConfig;
 use crate::sharing::dead_letters::{DeadLetterQueue, DeadLetterQueueOptions};
@@ -390,6 +391,7 @@ fn broker_state(
         )
         .within(config.memory_budget()),
         large_batches: LargeBatchValidator::new(Arc::clone(&environment.offload), config.memory_budget()),
+        refusals: Refusals::default(),
         telemetry,
         lag,
         quota_manager: Arc::clone(&context.quota_manager),

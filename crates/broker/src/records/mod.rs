@@ -1,4 +1,6 @@
-//! Work on records that is too slow for a handler: the validation of large batches, and the deletion of records.
+//! Work on records beside the handlers: the validation of large batches, the memory of refused ones, and the deletion of
+//! records.
 
 pub(crate) mod deletion;
 pub(crate) mod large_batches;
+pub(crate) mod refusals;

@@ -25,14 +25,14 @@ use arc_swap::ArcSwap;
 use dohle_config::{ServerConfig, ShareGroupConfig};
 use dohle_metadata::features::has_share_groups;
 use dohle_metadata::{Delta, Image};
-use dohle_model::{Offset, PartitionIndex, TopicName};
+use dohle_model::{PartitionIndex, TopicName};
 use dohle_network::Connection;
 use dohle_protocol::ErrorCode;
 use dohle_replication::Partition;
 use dohle_seams::Environment;
 use dohle_share_partitions::{
-    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, SessionError, SessionKey, Settings, ShareSessionCache,
-    TopicIdPartition,
+    AcknowledgeType, Acknowledgements, AcquiredRecords, Backoff, Blockage, SessionError, SessionKey, Settings,
+    ShareSessionCache, TopicIdPartition,
 };
 use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
@@ -80,8 +80,8 @@ pub(crate) struct SharePartitionSnapshot {
     pub(crate) redeliveries: u64,
     /// Records whose lock has expired, since the share partition was loaded.
     pub(crate) expired_locks: u64,
-    /// The start offset, if the window is full, most of it is finished, and records wait behind it.
-    pub(crate) blocking_offset: Option<Offset>,
+    /// Why the later records of the log are not delivered, if something keeps them back.
+    pub(crate) blockage: Option<Blockage>,
 }
 
 /// The records that members have acknowledged since the start of the broker.
@@ -271,6 +271,15 @@ impl SharePartitionManager {
     /// Waits until a session has ended, so that there may be room for another one.
     pub(crate) async fn session_ended(&self) {
         self.0.session_ended.notified().await;
+    }
+
+    /// Notes that a member has sent the last request of its session. What it releases from now on gets no pause.
+    pub(crate) fn hand_over(&self, key: &SessionKey) {
+        let registry = self.0.registry.read();
+        let group = registry.groups.get(&key.group_id).filter(|group| group.settings.window.backoff.is_on());
+        for share in group.into_iter().flat_map(|group| group.partitions.values()) {
+            share.hand_over(&key.member_id);
+        }
     }
 
     /// Ends a session, and releases the records of its member.

@@ -487,12 +487,13 @@ impl SharePartition {
         let wanted = i64::from(limits.max_records).min(settings.max_record_locks.into());
         let limits = &self.within_budget(&state, limits, wanted);
         let (log_start_offset, end) = (self.log.reader().log_start_offset(), self.log_end(&state));
-        let mut plan = state.window.plan_fetch(limits, &settings);
+        let batches_end = state.empty_range.filter(|(_, until)| *until == end).map_or(end, |(from, _)| from);
+        let mut plan = state.window.plan_fetch(limits, batches_end, &settings);
         // Not earlier, so that a member can still reject the records that it has, and their dead letters are written.
         if plan.is_some_and(|plan| plan.fetch_offset < log_start_offset) {
             state.window.advance_to_log_start(log_start_offset);
             self.mark(&mut state);
-            plan = state.window.plan_fetch(limits, &settings);
+            plan = state.window.plan_fetch(limits, batches_end, &settings);
         }
         let Some(plan) = plan else { return Availability::Full };
         if state.is_claimed || plan.fetch_offset >= end || state.empty_range == Some((plan.fetch_offset, end)) {
@@ -553,6 +554,11 @@ impl SharePartition {
         state.unwritten.push(UnwrittenAcknowledgement { reply, counts });
         self.write_if_due(state);
         PendingAcknowledgement::Writing(written)
+    }
+
+    /// See [`Window::hand_over`].
+    pub(super) fn hand_over(&self, member: &str) {
+        self.state.lock().window.hand_over(member);
     }
 
     /// Releases the records of a member whose session has ended.
@@ -625,7 +631,7 @@ impl SharePartition {
             in_flight: summary.in_flight,
             redeliveries: summary.redeliveries,
             expired_locks: summary.expired_locks,
-            blocking_offset: state.window.blocking_offset(self.log_end(&state), &state.settings.window),
+            blockage: state.window.blockage(self.log_end(&state), &state.settings.window),
         })
     }
 }

@@ -37,6 +37,7 @@ use crate::outbound::suspected_brokers::SuspectedBrokers;
 use crate::process::listen::Listen;
 use crate::process::loggers::Loggers;
 use crate::records::large_batches::LargeBatchValidator;
+use crate::records::refusals::Refusals;
 use crate::settings::static_config::StaticConfig;
 use crate::sharing::SharePartitionManager;
 use crate::sharing::dead_letters::DeadLetterQueue;
@@ -78,6 +79,7 @@ pub(crate) struct BrokerState {
     pub(crate) topic_creation: Arc<TopicCreation>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) large_batches: LargeBatchValidator,
+    pub(crate) refusals: Refusals,
     pub(crate) telemetry: Telemetry,
     pub(crate) lag: Arc<LagMonitor>,
     /// The use of quotas on this node.

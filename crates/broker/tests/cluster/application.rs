@@ -51,11 +51,21 @@ pub(crate) struct Application<'a> {
     pub(crate) producer_id: Cell<Option<i64>>,
     /// Whether clients end when the cluster refuses them. Otherwise a broker has only missed the last stop.
     pub(crate) is_leaving: Cell<bool>,
+    /// Whether it leaves the last record that a stopped mirror has copied. Without that, the cluster forgets where the
+    /// logs diverge, and `dohle mirror reverse` refuses to keep the older records.
+    pub(crate) keeps_last_copy: bool,
 }
 
 impl<'a> Application<'a> {
     pub(crate) fn new(site: &'a Site<'a>, position: &'a Cell<i64>, is_over: &'a Cell<bool>) -> Self {
-        Self { site, position, is_over, producer_id: Cell::default(), is_leaving: Cell::default() }
+        Self {
+            site,
+            position,
+            is_over,
+            producer_id: Cell::default(),
+            is_leaving: Cell::default(),
+            keeps_last_copy: false,
+        }
     }
 
     /// Runs all clients until it `is_over`.
@@ -177,7 +187,8 @@ impl<'a> Application<'a> {
         while self.goes_on(&Ok(()), 3000).await {
             let (known_end, mirrored_end) = site.model(INPUT, |model| (model.known_end(), model.mirrored_end));
             let _ = site.commit(&bookmark(site), INPUT, known_end).await;
-            let offset = self.position.get().min(mirrored_end) - site.pick(&[0, 0, 1]);
+            let offset =
+                self.position.get().min(mirrored_end - i64::from(self.keeps_last_copy)) - site.pick(&[0, 0, 1]);
             if offset > site.model(INPUT, |model| model.start_max()) {
                 site.model(INPUT, |model| model.release(Reason::DeleteRecords, offset));
                 let _ = site.delete_records(INPUT, offset).await;

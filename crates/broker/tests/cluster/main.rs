@@ -13,6 +13,7 @@ mod cases;
 mod catching_up;
 mod changing_acls;
 mod chaos;
+mod claims;
 #[path = "../node/simulation/client.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with the tests of a single node, which use other parts of it")]
 mod client;

@@ -14,8 +14,10 @@ use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse, MetadataRequest, MetadataResponse};
 use dohle_protocol::record_batch::BatchBuilder;
+use dohle_seams::WallClock;
 use tokio::time::{Instant, sleep};
 
+use crate::claims::Probe;
 use crate::finding::{Finder, Role};
 use crate::queue_resets::is_provoked;
 use crate::runs::REPLICAS;
@@ -24,7 +26,8 @@ use crate::site::is_in_main;
 use crate::transactional::{Producer, START_MS, Versions};
 use crate::world::{Absences, Cluster, address_of};
 
-/// The group stands at the second of three records in partition 0, and at the final marker in partition 1.
+/// The group stands at the second of three records in partition 0, and at the final marker in partition 1. The probe
+/// writes to partition 2.
 const TOPIC: &str = "quiet";
 const GROUP: &str = "observed";
 const RECORD_INTERVAL: Duration = Duration::from_millis(200);
@@ -41,14 +44,42 @@ pub(crate) struct Observer {
     admin: Admin,
     absences: Absences,
     controllers: u8,
+    probe: Arc<Probe>,
     /// When the record was appended that the group has to process next.
     appended: Range<Instant>,
+}
+
+/// The right time, on the runtime of the clients.
+#[derive(Debug)]
+struct ClientClock {
+    start_ms: i64,
+    start: Instant,
+}
+
+impl WallClock for ClientClock {
+    fn now_ms(&self) -> i64 {
+        self.start_ms + i64::try_from(self.start.elapsed().as_millis()).unwrap()
+    }
+}
+
+/// An operator's client for the nodes from 1 to `nodes`.
+pub(crate) fn admin_of(cluster: &Cluster, nodes: u8) -> Admin {
+    let mut properties = Properties::default();
+    let servers: Vec<_> = (1..=nodes).map(|node| format!("{}:9092", address_of(node))).collect();
+    properties.set("bootstrap.servers", &servers.join(","));
+    properties.set("request.timeout.ms", "5000");
+    properties.set("default.api.timeout.ms", "10000");
+    let runtime = cluster.runtime_of_clients();
+    let _context = runtime.enter();
+    let start_ms = START_MS + i64::try_from(cluster.time().as_millis()).unwrap();
+    let clock = Arc::new(ClientClock { start_ms, start: Instant::now() });
+    Admin::new(dohle_client::Cluster::on_network(&properties, "observer", cluster.network_of_clients(), clock).unwrap())
 }
 
 /// Writes the records. Returns when the second one was appended. `now_ms` is the right time.
 async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Instant> {
     let (settings, called) = ([("message.timestamp.type", timestamp_type)], Instant::now());
-    finder.any().await.unwrap().create_replicated_topic(TOPIC, 2, REPLICAS as i16, &settings).await.unwrap();
+    finder.any().await.unwrap().create_replicated_topic(TOPIC, 3, REPLICAS as i16, &settings).await.unwrap();
     let (values, mut times) = (["value".to_owned()], Vec::new());
     while times.len() < 3 {
         let mut leader = finder.reach(Role::Leader(TOPIC, 0)).await;
@@ -76,24 +107,23 @@ async fn write(finder: &Finder, timestamp_type: &str, now_ms: i64) -> Range<Inst
 impl Observer {
     /// Creates the topic and the group, and asks until `is_over`.
     pub(crate) fn start(scenario: &Scenario, cluster: &mut Cluster, is_over: Arc<AtomicBool>) -> Arc<Self> {
-        let mut properties = Properties::default();
-        let servers: Vec<_> = (1..=scenario.nodes).map(|node| format!("{}:9092", address_of(node))).collect();
-        properties.set("bootstrap.servers", &servers.join(","));
-        properties.set("request.timeout.ms", "5000");
-        properties.set("default.api.timeout.ms", "10000");
-        let (network, absences) = (cluster.network_of_clients(), Arc::clone(&cluster.absences));
+        let (admin, absences) = (admin_of(cluster, scenario.nodes), Arc::clone(&cluster.absences));
+        let lag_max_ms = scenario.properties.get("replica.lag.time.max.ms").map_or(30_000, |it| it.parse().unwrap());
+        let probe = Probe::new((TOPIC, 2), Duration::from_millis(lag_max_ms));
         let finder = Finder::new(scenario.randomness ^ 0x0b5e, scenario.nodes, &cluster.network);
         let controllers = scenario.controllers;
         let timestamp_type = if scenario.randomness.is_multiple_of(3) { "LogAppendTime" } else { "CreateTime" };
         let now_ms = START_MS + i64::try_from(cluster.time().as_millis()).unwrap();
         let observer = cluster.run(async move {
             let appended = write(&finder, timestamp_type, now_ms).await;
-            let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
             let offsets = [0, 1].map(|partition| ((TOPIC.to_owned(), partition), 1));
             let commits = BTreeMap::from([(GROUP.to_owned(), offsets.into())]);
             admin.alter_consumer_group_offsets(&commits).await.remove(GROUP).unwrap().unwrap();
-            Arc::new(Self { admin, absences, controllers, appended })
+            Arc::new(Self { admin, absences, controllers, probe, appended })
         });
+        let (finder, has_ended) =
+            (Finder::new(scenario.randomness ^ 0x9b0e, scenario.nodes, &cluster.network), Arc::clone(&is_over));
+        cluster.spawn(Arc::clone(&observer.probe).run(finder, move || has_ended.load(Ordering::Relaxed)));
         let asking = Arc::clone(&observer);
         cluster.spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
@@ -118,8 +148,10 @@ impl Observer {
     /// Panics at a false answer. Fails with what is reported as unhealthy or unknown.
     async fn ask(&self) -> Result<(), String> {
         let asked = Instant::now();
-        let liveness = self.admin.describe_liveness(Some(PATIENCE)).await.map_err(|error| error.message())?;
+        let liveness = self.admin.describe_liveness(Some(PATIENCE)).await;
+        let liveness = liveness.inspect_err(|_| self.probe.compare(None, false)).map_err(|error| error.message())?;
         let health = self.admin.describe_health_briefly(&liveness).await;
+        self.probe.compare(health.as_ref().ok(), !liveness.is_in_doubt() || self.lacks_majority(asked));
         if let Ok(health) = &health {
             self.check_health(health, asked);
         }
@@ -155,11 +187,14 @@ impl Observer {
             let confirmed = led.find(|partition| liveness.confirms(&partition.isr));
             assert!(confirmed.is_none(), "node {node} is absent, and said to be in sync in {confirmed:?}");
         }
-        let absent = self.absent_for(asked.elapsed() + RESIGNATION_MAX);
-        let voters = absent.iter().filter(|node| **node <= self.controllers.into()).count();
-        if 2 * voters >= self.controllers.into() {
-            assert!(liveness.lacks_controller(), "nodes {absent:?} are absent, and the findings are {findings:?}");
+        if self.lacks_majority(asked) {
+            assert!(liveness.lacks_controller(), "most controllers are absent, and the findings are {findings:?}");
         }
+    }
+
+    fn lacks_majority(&self, since: Instant) -> bool {
+        let absent = self.absent_for(since.elapsed() + RESIGNATION_MAX);
+        2 * absent.iter().filter(|node| **node <= self.controllers.into()).count() >= self.controllers.into()
     }
 
     fn check_lag(&self, group: &GroupLag, asked: Instant) {
@@ -167,7 +202,10 @@ impl Observer {
         let (Lag { records, age, .. }, at_marker) = (partitions[&0].lag, partitions[&1].lag);
         assert!(records.is_none_or(|records| records == 2), "two records are waiting, and the lag is {records:?}");
         let least = asked.duration_since(self.appended.end).saturating_sub(CLOCK_ERROR_MAX);
-        let right = least..self.appended.start.elapsed() + CLOCK_ERROR_MAX;
+        let most = self.appended.start.elapsed() + CLOCK_ERROR_MAX;
+        // An estimate lies between two points in time, of which one is four times as far away as the other.
+        let right =
+            if group.is_age_estimated { least / 4..(most * 4).max(Duration::from_secs(2)) } else { least..most };
         assert!(age.is_none_or(|age| right.contains(&age)), "the record's age is in {right:?}, and not {age:?}");
         let is_current = at_marker.records.is_none_or(|it| it == 0) && at_marker.age.is_none_or(|it| it.is_zero());
         assert!(is_current, "only a marker is left, and the lag is {at_marker:?}");
@@ -181,10 +219,8 @@ fn hung_bootstrap_address_does_not_hide_the_others() {
     let mut cluster = Cluster::new(1, 3);
     cluster.start(&[1, 2, 3]);
     cluster.pause(1);
-    let (mut properties, network) = (Properties::default(), cluster.network_of_clients());
-    properties.set("bootstrap.servers", &[1, 2, 3].map(|node| format!("{}:9092", address_of(node))).join(","));
+    let admin = admin_of(&cluster, 3);
     let first_answer = cluster.run(async move {
-        let admin = Admin::new(dohle_client::Cluster::on_network(&properties, "observer", network).unwrap());
         let (asked, mut taken) = (Instant::now(), Duration::MAX);
         admin.describe_liveness_reporting(Some(PATIENCE), || taken = asked.elapsed()).await.unwrap();
         taken

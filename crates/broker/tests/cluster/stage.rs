@@ -181,7 +181,8 @@ impl<'a> Stage<'a> {
     /// Lets the clients of a cluster work until an event is over, and finish their requests.
     pub(crate) async fn work_during(&self, site: &Site<'_>, event: impl Future<Output = ()>) {
         let is_over = Cell::new(false);
-        let application = Application::new(site, self.position(site), &is_over);
+        let mut application = Application::new(site, self.position(site), &is_over);
+        application.keeps_last_copy = self.standby().is_none();
         let mut clients = Vec::new();
         if self.has_archive(site) {
             clients.push(archive::work(site, &is_over).boxed_local());

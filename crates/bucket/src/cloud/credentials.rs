@@ -88,11 +88,16 @@ pub(super) fn in_file(text: &str, profile: &str, setting: &str) -> Option<String
         } else if let Some((name, value)) = line.split_once('=') {
             let name = name.trim_end().trim_start_matches("rsm.config.").trim_start_matches("storage.");
             if section == profile && format!("storage.{}", name.replace('_', ".")) == setting {
-                found = Some(value.trim_start().replace("\\=", "=").replace("\\:", ":"));
+                found = Some(unquoted(value.trim_start()).replace("\\=", "=").replace("\\:", ":"));
             }
         }
     }
     found.filter(|value| !value.is_empty())
+}
+
+/// No credential has quotes, but files that were written for a shell do.
+fn unquoted(value: &str) -> &str {
+    ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(value)
 }
 
 /// `object_store` panics if a credential does not fit into a header.

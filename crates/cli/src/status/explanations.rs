@@ -1,22 +1,21 @@
-//! The subcommands of `dohle status`. They print the same explanations as the console, and each returns its text and
-//! whether all brokers have answered.
+//! The subcommands of `dohle status`. They print the same explanations as the console.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::time::Duration;
 
 use dohle_client::admin::{
-    ClusterClients, Finding, GroupLags, HeldPartition, Lag, LagDetail, Rebalance, counted, only, rounded_time,
+    ClusterClients, GroupLags, HeldPartition, Lag, LagDetail, REBALANCES_WITHIN, Rebalance, RecentRebalances, counted,
+    only, rounded_time,
 };
 use dohle_client::{Admin, ClientError};
 use dohle_model::readable::size;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
-use super::text::{amount, coded, printable, table};
+use super::json;
+use super::output::{Output, Report};
+use super::text::amount;
 
-/// How far back the rebalances of all groups are shown.
-const REBALANCES_WITHIN: Duration = Duration::from_secs(3600);
 /// How long the active controller may take to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The number of open transactions that are shown.
@@ -25,80 +24,22 @@ const TRANSACTIONS_MAX: usize = 100;
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 const TRANSACTION_STATE: &str = "__transaction_state";
 
-/// The text of an explanation. Everything in it is [`printable`].
-#[derive(Default)]
-pub(super) struct Output(String);
-
-impl Output {
-    pub(super) fn line(&mut self, line: impl Display) {
-        self.0.push_str(&printable(&line.to_string()));
-        self.0.push('\n');
-    }
-
-    /// Adds a finding with its remedy, as a paragraph.
-    pub(super) fn finding(&mut self, finding: &Finding) {
-        self.paragraph();
-        self.line(coded(finding));
-        self.line(format_args!("  {}", finding.remedy()));
-    }
-
-    /// Sets what follows apart from what there is.
-    pub(super) fn paragraph(&mut self) {
-        if !self.0.is_empty() {
-            self.0.push('\n');
-        }
-    }
-
-    /// Adds a table, unless it has no rows.
-    pub(super) fn table<const N: usize>(&mut self, headings: [&str; N], rows: impl Iterator<Item = [String; N]>) {
-        let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).map(Vec::from).collect();
-        if rows.len() > 1 {
-            self.paragraph();
-            self.0.push_str(&table(&rows));
-        }
-    }
-
-    /// Says that `items` are missing, if `count` partitions of their coordinators' topic have no leader.
-    fn without_coordinator(&mut self, items: &str, topic: &str, count: usize) {
-        if count > 0 {
-            self.paragraph();
-            self.line(format_args!(
-                "some {items} are missing: no broker leads {} of {topic}",
-                counted(count, "partition")
-            ));
-        }
-    }
-
-    /// Ends with the brokers whose answers are missing.
-    pub(super) fn finish(mut self, unanswered: impl IntoIterator<Item = (i32, ClientError)>) -> (String, bool) {
-        let mut is_complete = true;
-        for (broker, error) in unanswered {
-            if std::mem::take(&mut is_complete) {
-                self.paragraph();
-            }
-            match error {
-                ClientError::Unsupported(_) => self.line(format_args!(
-                    "broker {broker} cannot explain this: it runs Apache Kafka or an earlier release of Dohle"
-                )),
-                _ => self.line(format_args!("broker {broker} has not answered: {}", error.message())),
-            }
-        }
-        (self.0, is_complete)
-    }
-}
-
-pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<(String, bool), ClientError> {
+pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<Report, ClientError> {
     let mut output = Output::default();
-    if let Some(id) = group {
-        let rebalances = only(admin.describe_rebalances(&[id.to_owned()]).await)?;
-        add_rebalances(&mut output, id, &rebalances);
-        return Ok(output.finish([]));
-    }
-    let recent = admin.list_recent_rebalances(REBALANCES_WITHIN).await?;
+    let (recent, leaderless) = match group {
+        Some(id) => {
+            let rebalances = only(admin.describe_rebalances(&[id.to_owned()]).await)?;
+            (RecentRebalances { groups: [(id.to_owned(), rebalances)].into(), ..RecentRebalances::default() }, 0)
+        }
+        None => {
+            let recent = admin.list_recent_rebalances(REBALANCES_WITHIN).await?;
+            (recent, admin.count_leaderless_partitions(CONSUMER_OFFSETS).await)
+        }
+    };
     for (id, rebalances) in &recent.groups {
         add_rebalances(&mut output, id, rebalances);
     }
-    let leaderless = admin.count_leaderless_partitions(CONSUMER_OFFSETS).await;
+    output.note_findings(recent.findings());
     output.without_coordinator("groups", CONSUMER_OFFSETS, leaderless);
     if recent.is_truncated {
         output.paragraph();
@@ -106,8 +47,9 @@ pub(super) async fn rebalances(admin: &Admin, group: Option<&str>) -> Result<(St
     } else if recent.groups.is_empty() && recent.failures.is_empty() && leaderless == 0 {
         output.line("no group has rebalanced in the last hour");
     }
-    let (text, is_complete) = output.finish(recent.failures);
-    Ok((text, is_complete && leaderless == 0))
+    let mut json = json::rebalances(&recent.groups);
+    json["is_truncated"] = recent.is_truncated.into();
+    Ok(output.finish(json, recent.failures))
 }
 
 fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
@@ -133,7 +75,7 @@ fn add_rebalances(output: &mut Output, group: &str, rebalances: &[Rebalance]) {
     }
 }
 
-pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, bool), ClientError> {
+pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, ClientError> {
     let mut output = Output::default();
     let (lags, leaderless) = match group {
         Some(id) => {
@@ -164,10 +106,8 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, b
     let has_rows = !rows.is_empty();
     output.table(["GROUP", if group.is_some() { "PARTITION" } else { "TOPIC" }, "LAG", "BEHIND"], rows.into_iter());
     let mut is_complete = leaderless == 0;
+    output.findings(lags.findings());
     for (id, lag) in &lags.groups {
-        for finding in lag.total().findings() {
-            output.finding(&finding.about(id));
-        }
         if lag.is_lag_omitted {
             output.paragraph();
             output.line(format_args!("{id}: not measured, because the request concerns too many partitions"));
@@ -178,11 +118,11 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<(String, b
     if !has_rows && is_complete && lags.failures.is_empty() {
         output.line(group.map_or_else(|| "no group reads a topic".to_owned(), |id| format!("{id} reads no topic")));
     }
-    let (text, has_all_answers) = output.finish(lags.failures);
-    Ok((text, is_complete && has_all_answers))
+    output.complete_if(is_complete);
+    Ok(output.finish(json::lags(&lags), lags.failures))
 }
 
-pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(String, bool), ClientError> {
+pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<Report, ClientError> {
     let open = admin.describe_open_transactions(id, TRANSACTIONS_MAX).await?;
     let held = admin.describe_held_partitions(&open.transactions).await;
     let mut output = Output::default();
@@ -221,8 +161,9 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<(Str
         output.paragraph();
         output.line(format_args!("the waiting groups are not known: {}", error.message()));
     }
-    let (text, is_complete) = output.finish(open.unanswered);
-    Ok((text, is_complete && leaderless == 0 && held.is_ok_and(|held| !held.values().flatten().any(is_unanswered))))
+    output.note_findings(open.findings());
+    output.complete_if(held.as_ref().is_ok_and(|held| !held.values().flatten().any(is_unanswered)));
+    Ok(output.finish(json::transactions(&open, held.as_ref().ok()), open.unanswered))
 }
 
 /// As everywhere in `dohle status`, what the ACLs hide is no failure.
@@ -255,7 +196,7 @@ fn held_partition(held: &HeldPartition) -> String {
     format!("{topic}-{index}: holds back {count} from offset {first_offset} on; {waiting}")
 }
 
-pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<(String, bool), ClientError> {
+pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<Report, ClientError> {
     let found = admin.describe_out_of_sync_replicas(topic).await?;
     let no_controller = admin.describe_liveness(Some(PATIENCE)).await?.finding_of_quorum();
     let mut output = Output::default();
@@ -280,14 +221,16 @@ pub(super) async fn replicas(admin: &Admin, topic: Option<&str>) -> Result<(Stri
         output.paragraph();
         output.line(format_args!("which replicas are in sync is unknown: {finding}"));
     }
-    let (text, has_all_answers) = output.finish(found.unanswered);
-    Ok((text, has_all_answers && no_controller.is_none()))
+    output.complete_if(no_controller.is_none());
+    output.note_findings(Vec::from_iter(no_controller));
+    Ok(output.finish(json::replicas(&found), found.unanswered))
 }
 
-pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError> {
-    let ClusterClients { clients, omitted, throttles, denials, failed_logins, unanswered } =
-        admin.describe_clients().await?;
-    let mut output = Output::default();
+pub(super) async fn clients(admin: &Admin) -> Result<Report, ClientError> {
+    let described = admin.describe_clients().await?;
+    let (mut output, json) = (Output::default(), json::clients(&described));
+    output.note_findings(described.findings());
+    let ClusterClients { clients, omitted, throttles, denials, failed_logins, refusals, unanswered } = described;
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
     let ago = |age: Duration| format!("{} ago", rounded_time(age));
     let rows = clients.iter().map(|client| {
@@ -323,11 +266,16 @@ pub(super) async fn clients(admin: &Admin) -> Result<(String, bool), ClientError
         ]
     });
     output.table(["FAILED LOGIN", "ADDRESS", "LISTENER", "LAST", "TIMES", "WHY"], rows);
+    let rows = refusals.iter().map(|it| {
+        let why = format!("{}. {}", it.cause, it.cause.remedy());
+        [it.topic.clone(), or_dash(&it.client_id), it.address.clone(), ago(it.age), it.count.to_string(), why]
+    });
+    output.table(["REFUSED RECORDS", "CLIENT ID", "ADDRESS", "LAST", "BATCHES", "WHY"], rows);
     if throttles.is_empty() && denials.is_empty() && failed_logins.is_empty() && unanswered.is_empty() {
         output.paragraph();
         output.line("no client is throttled, and none was denied or has failed to log in within the last hour");
     }
-    Ok(output.finish(unanswered))
+    Ok(output.finish(json, unanswered))
 }
 
 #[cfg(test)]
@@ -335,14 +283,6 @@ mod tests {
     use dohle_protocol::ErrorCode;
 
     use super::*;
-
-    #[test]
-    fn output_says_what_has_no_coordinator() {
-        let mut output = Output::default();
-        output.without_coordinator("transactions", TRANSACTION_STATE, 0);
-        output.without_coordinator("groups", CONSUMER_OFFSETS, 2);
-        assert_eq!(output.0, "some groups are missing: no broker leads 2 partitions of __consumer_offsets\n");
-    }
 
     #[test]
     fn held_partition_claims_no_more_than_is_known() {
@@ -363,13 +303,5 @@ mod tests {
             assert!(text.ends_with(ending), "{text}");
             assert_eq!(is_unanswered(&held), is_failure, "{text}");
         }
-    }
-
-    #[test]
-    fn earlier_release_is_told_from_a_broker_that_does_not_answer() {
-        let unanswered = [(1, ClientError::Unsupported(String::new())), (2, ClientError::TimedOut("late".to_owned()))];
-        let expected = "broker 1 cannot explain this: it runs Apache Kafka or an earlier release of Dohle\n\
-                        broker 2 has not answered: late\n";
-        assert_eq!(Output::default().finish(unanswered), (expected.to_owned(), false));
     }
 }

@@ -3,7 +3,7 @@
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorState, Mirrors};
 use dohle_client::admin::{named, rounded_time};
 
-use super::explanations::Output;
+use super::output::Output;
 use super::text::amount;
 
 /// It is empty without mirrors and read-only topics.
@@ -14,8 +14,7 @@ pub(super) fn section(mirrors: &Mirrors) -> String {
         let topics = named("topic", &Vec::from_iter(&mirrors.read_only_topics));
         output.line(format_args!("read-only for a cut-over: {topics}"));
     }
-    let (text, _) = output.finish([]);
-    if text.is_empty() { text } else { format!("\n{text}") }
+    output.into_section()
 }
 
 fn row(mirror: &MirrorDescription) -> [String; 6] {

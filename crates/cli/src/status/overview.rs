@@ -8,10 +8,11 @@ use dohle_client::admin::{ClusterHealth, HiddenPart};
 use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
-use super::migration;
+use super::output::Report;
 use super::report::{findings, report};
 use super::steps::Migration;
 use super::text::{as_of_now, printable};
+use super::{json, migration};
 
 /// The time between two examinations of the cluster.
 const WAIT_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,13 +33,27 @@ impl Overview {
         Ok(Self { as_of, health, builds: programs.builds, migration })
     }
 
-    /// Returns the text to print, and whether all is well as far as the user may see.
-    pub(super) fn shown(&self) -> (String, bool) {
-        let (text, is_healthy) = report(&self.health, &self.builds, &self.waiting_voters());
-        let text = format!("cluster {} {}\n\n{text}", self.health.id, self.as_of);
-        let Some(migration) = &self.migration else { return (text, is_healthy) };
-        let (section, may_go_on) = migration::section(migration, &self.health);
-        (text + &section, is_healthy && may_go_on)
+    /// Asks about the applications, too. They hold up no step, so a wait needs them only at its end.
+    pub(super) async fn into_report(mut self, admin: &Admin) -> Report {
+        admin.examine_applications(&mut self.health).await;
+        self.shown()
+    }
+
+    /// It is a success if all is well as far as the user may see.
+    fn shown(&self) -> Report {
+        let waiting = self.waiting_voters();
+        let (text, mut is_success) = report(&self.health, &self.builds, &waiting);
+        let mut text = format!("cluster {} {}\n\n{text}", self.health.id, self.as_of);
+        let mut json = json::cluster(&self.health, &self.builds, &findings(&self.health, &waiting));
+        json["migration"] = serde_json::Value::Null;
+        if let Some(migration) = &self.migration {
+            let (section, may_go_on) = migration::section(migration, &self.health);
+            text.push_str(&section);
+            is_success &= may_go_on;
+            json["migration"] =
+                serde_json::json!({ "obstacle": migration::obstacle(migration), "text": section.trim() });
+        }
+        Report { text, json, is_success }
     }
 
     fn waiting_voters(&self) -> Vec<i32> {
@@ -53,8 +68,8 @@ impl Overview {
     }
 }
 
-/// Returns the last report, and whether the next step is safe. Says on standard error what it waits for.
-pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<(String, bool), ClientError> {
+/// Returns the last report, which is a success if the next step is safe. Says on standard error what it waits for.
+pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<Report, ClientError> {
     let (begun, mut told) = (Instant::now(), String::new());
     loop {
         let answer = Overview::ask(admin).await;
@@ -64,11 +79,11 @@ pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<(Stri
             Err(error) => error.message(),
             Ok(overview) if overview.health.hidden.contains(&HiddenPart::Controllers) => {
                 tell("--wait needs the permission Describe on the cluster, to see the controllers");
-                return Ok((overview.shown().0, false));
+                return Ok(Report { is_success: false, ..overview.into_report(admin).await });
             }
             Ok(overview) => match overview.obstacle() {
                 Some(reason) if !is_late => reason,
-                obstacle => return Ok((overview.shown().0, obstacle.is_none())),
+                obstacle => return Ok(Report { is_success: obstacle.is_none(), ..overview.into_report(admin).await }),
             },
         };
         if reason != told {
@@ -96,20 +111,30 @@ mod tests {
 
     #[test]
     fn report_begins_with_its_cluster_and_its_time() {
-        let (text, _) = overview(healthy()).shown();
+        let text = overview(healthy()).shown().text;
         assert!(text.starts_with("cluster c as of 2") && text.contains(" UTC\n\nBROKER"), "{text}");
+    }
+
+    #[test]
+    fn json_has_null_for_what_is_not_current() {
+        let json = overview(healthy()).shown().json;
+        assert!(json["brokers"][0]["leaders"] == 1 && json["findings"][0].is_null(), "{json:#}");
+        let quorum = Some(Err(ClientError::TimedOut("late".to_owned())));
+        let json = overview(ClusterHealth { quorum, ..healthy() }).shown().json;
+        assert!(json["brokers"][0]["leaders"].is_null() && json["controllers"].is_null(), "{json:#}");
+        assert_eq!(json["findings"][0]["code"], "no-active-controller");
     }
 
     #[test]
     fn source_of_mirrors_is_not_waited_for() {
         let overview = overview(mirroring(|mirror, _| mirror.source_problem = Some("refused".to_owned())));
-        assert_eq!((overview.shown().1, overview.obstacle()), (false, None));
+        assert_eq!((overview.shown().is_success, overview.obstacle()), (false, None));
     }
 
     #[test]
     fn bad_spread_over_racks_is_not_waited_for() {
         let overview = overview(two_sites(&[&[1, 2, 3, 4]]));
-        assert_eq!((overview.shown().1, overview.obstacle()), (true, None));
+        assert_eq!((overview.shown().is_success, overview.obstacle()), (true, None));
     }
 
     #[test]

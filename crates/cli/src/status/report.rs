@@ -266,7 +266,7 @@ pub(super) mod tests {
 
     pub(in crate::status) fn healthy() -> ClusterHealth {
         let groups = BTreeMap::from([("Stable".to_owned(), 2)]);
-        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups, failure: None };
+        let state = BrokerState { log_dirs: vec![log_dir("/data", 53_000_000_000)], groups, ..Default::default() };
         let property = "transaction.state.log.replication.factor";
         ClusterHealth {
             id: "c".to_owned(),
@@ -284,6 +284,7 @@ pub(super) mod tests {
             mirrors: Mirrors::default(),
             damage: ClusterDamage::default(),
             requirements: [BrokerRequirement { consequence: "transactions cannot begin", property, brokers: 3 }].into(),
+            applications: Vec::new(),
             hidden: BTreeSet::new(),
         }
     }
@@ -333,7 +334,6 @@ no problems
                 "broker 2 is down: the controller receives no heartbeats from it [broker-down]",
                 ", no leader for 1 partition: orders-1 [no-leader]",
                 ", replicas out of sync in 1 partition: orders-2 [under-replicated]",
-                ", transactions cannot begin: transaction.state.log.replication.factor is 3, and 2 brokers are up [too-few-brokers]",
                 "broker 3: log directory /disk2 has failed [log-directory-failed]",
                 "broker 3: the disk of /disk3 is almost full; producers are refused [disk-almost-full]",
                 "controller 3 has been silent for 61 s [controller-silent]",
@@ -341,6 +341,29 @@ no problems
                 "too few in-sync replicas for acks=all in 1 partition: orders-0 [under-min-isr]",
             ]
         );
+    }
+
+    #[test]
+    fn only_brokers_that_are_not_registered_are_too_few() {
+        let mut cluster = healthy();
+        cluster.brokers.pop();
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        assert!(!is_healthy && text.contains("is 3, and the cluster has 2 brokers [too-few-brokers]"), "{text}");
+    }
+
+    #[test]
+    fn controllers_without_a_vote_are_a_problem_if_their_votes_would_cure_one() {
+        let shown = |combined: usize| {
+            let mut cluster = healthy();
+            cluster.brokers[..combined].iter_mut().for_each(|it| it.state.as_mut().unwrap().is_combined = true);
+            let quorum = cluster.quorum.as_mut().unwrap().as_mut().unwrap();
+            quorum.voters[0].replica_directory_id = dohle_model::Uuid([1; 16]);
+            quorum.observers = vec![voter(2, NOW_MS), voter(3, NOW_MS), voter(9, NOW_MS - 60_000)];
+            report(&cluster, &BTreeMap::new(), &[])
+        };
+        let (text, is_healthy) = shown(3);
+        assert!(!is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["), "{text}");
+        assert!(shown(1).1 && shown(2).1);
     }
 
     fn silence() -> Result<BrokerState, BrokerDown> {
@@ -368,6 +391,7 @@ no problems
         assert!(!is_healthy && text.contains("in-sync replicas of 1 partition are unknown"), "{text}");
         assert!(text.contains("\nproblems\n- no active controller"), "{text}");
         assert!(text.contains("- broker 2 is down: no answer [broker-down]\n  Start a majority"), "{text}");
+        assert!(text.contains("as a result, producers with acks=all wait"), "{text}");
         assert_eq!(cluster.problems(cluster.findings()).len(), 1, "{text}");
     }
 
@@ -436,7 +460,12 @@ no problems
             redeliveries: 3,
             dead_letters: 4,
             dead_letters_given_up: 2,
-            blocking_records: vec![BlockingRecord { topic_name: "jobs".to_owned(), partition_index: 0, offset: 17 }],
+            blocking_records: vec![BlockingRecord {
+                topic_name: "jobs".to_owned(),
+                partition_index: 0,
+                offset: 17,
+                cause: 0,
+            }],
             ..group("workers", 5)
         };
         let groups = [group("new", -1), group("mail", 900), blocked];

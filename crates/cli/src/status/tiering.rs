@@ -7,7 +7,8 @@ use dohle_client::admin::{ClusterHealth, RemoteStorage, TieredAmounts, TieredLog
 use dohle_client::{Admin, ClientError};
 use dohle_model::readable::size;
 
-use super::explanations::Output;
+use super::json;
+use super::output::{Output, Report};
 use super::text::amount;
 
 /// The number of tiered topics in the report.
@@ -24,12 +25,11 @@ pub(super) fn section(cluster: &ClusterHealth) -> String {
         *counts.entry(&partition.topic).or_default() += 1;
     }
     add_topics(&mut output, storage, &counts, TOPICS_MAX);
-    let (text, _) = output.finish([]);
-    if text.is_empty() { text } else { format!("\n{text}") }
+    output.into_section()
 }
 
-/// Returns the text of the subcommand, and whether all is known.
-pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<(String, bool), ClientError> {
+/// The subcommand.
+pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<Report, ClientError> {
     let (storage, mut output) = (admin.describe_remote_storage(topic).await?, Output::default());
     add_buckets(&mut output, &storage);
     let descriptions = match topic {
@@ -51,11 +51,9 @@ pub(super) async fn explain(admin: &Admin, topic: Option<&str>) -> Result<(Strin
         output.paragraph();
         output.line(topic.map_or_else(|| "no topic is tiered".to_owned(), |name| format!("{name} is not tiered")));
     }
-    for finding in storage.findings() {
-        output.finding(&finding);
-    }
-    let (text, has_all_answers) = output.finish(storage.unanswered);
-    Ok((text, has_all_answers && is_known && offline == 0))
+    output.findings(storage.findings());
+    output.complete_if(is_known && offline == 0);
+    Ok(output.finish(json::tiering(&storage, &counts), storage.unanswered))
 }
 
 fn add_buckets(output: &mut Output, storage: &RemoteStorage) {

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use dohle_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use dohle_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClusterRequest};
 use dohle_security::{CLUSTER_NAME, Operation, Permission, ResourceType};
 
 use super::{Admin, Results};
@@ -195,6 +196,23 @@ impl Admin {
             }
         }
         Ok(acls)
+    }
+
+    /// Whether the cluster has an authorizer, so that lists show only what the client may describe. Causes no denial.
+    pub async fn has_authorizer(&self) -> Result<bool, ClientError> {
+        let request =
+            DescribeClusterRequest { include_cluster_authorized_operations: true, ..self.cluster.describe_request() };
+        let described = self.cluster.operation("describeCluster").call(Route::Any, &request).await?;
+        ClientError::check(described.error_code, described.error_message.as_deref())?;
+        if described.cluster_authorized_operations & (1 << Operation::Describe.code()) == 0 {
+            return Ok(true);
+        }
+        let name = "kafka-cluster".to_owned();
+        let filter = ResourcePattern { resource_type: ResourceType::Cluster, name, pattern_type: PatternType::Literal };
+        match self.describe_acls(&[filter]).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(false),
+            described => described.map(|_| true),
+        }
     }
 
     /// Creates ACLs. One that exists already is no error.

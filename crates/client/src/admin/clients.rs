@@ -1,4 +1,4 @@
-//! The clients of the brokers, and why some are throttled, denied or cannot log in. Only Dohle's brokers report them.
+//! The clients of the brokers, and why some are throttled, denied or refused. Only Dohle's brokers report them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,10 @@ use std::fmt;
 use std::time::Duration;
 
 use dohle_network::CLIENT_SOFTWARE_NAME;
-use dohle_protocol::messages::describe_clients_response::{ClientEntry, DenialEntry, FailedLoginEntry, ThrottleEntry};
+use dohle_protocol::RefusalCause;
+use dohle_protocol::messages::describe_clients_response::{
+    ClientEntry, DenialEntry, FailedLoginEntry, RefusalEntry, ThrottleEntry,
+};
 use dohle_protocol::messages::{DescribeClientsRequest, DescribeClientsResponse};
 use dohle_security::{Operation, ResourceType};
 
@@ -31,6 +34,9 @@ pub struct ClusterClients {
     pub denials: Vec<Denial>,
     /// The failed logins of the last hour, the latest first. Each broker keeps a few hundred different ones.
     pub failed_logins: Vec<FailedLogin>,
+    /// The batches that validation has refused in the last hour, the latest first. Each broker keeps a few hundred
+    /// different refusals.
+    pub refusals: Vec<Refusal>,
     /// The brokers whose clients are missing.
     pub unanswered: UnansweredBrokers,
 }
@@ -126,6 +132,25 @@ pub struct FailedLogin {
     pub age: Duration,
 }
 
+/// The batches of one client for one topic that have broken the same rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The topic.
+    pub topic: String,
+    /// Such as `User:alice`.
+    pub principal: String,
+    /// The IP address of the client.
+    pub address: String,
+    /// Empty if the client has not sent one.
+    pub client_id: String,
+    /// The rule.
+    pub cause: RefusalCause,
+    /// The number of batches.
+    pub count: u64,
+    /// The time since the last one.
+    pub age: Duration,
+}
+
 impl ConnectedClient {
     /// Any client may choose these names, so they decide only the order of a list.
     fn looks_like_a_broker(&self) -> bool {
@@ -193,7 +218,12 @@ impl fmt::Display for Denial {
 impl Admin {
     /// The clients of all brokers. Needs Describe on the cluster.
     pub async fn describe_clients(&self) -> Result<ClusterClients, ClientError> {
-        let request = DescribeClientsRequest { clients_max: CLIENTS_MAX };
+        self.describe_clients_up_to(CLIENTS_MAX).await
+    }
+
+    /// Each broker names at most `clients_max` connected clients.
+    pub(super) async fn describe_clients_up_to(&self, clients_max: i32) -> Result<ClusterClients, ClientError> {
+        let request = DescribeClientsRequest { clients_max };
         let (responses, unanswered) = self.ask_all_brokers("describeClients", &request, |it| it.error_code).await?;
         Ok(ClusterClients { unanswered, ..merge(responses) })
     }
@@ -203,6 +233,7 @@ impl Admin {
 fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     let mut merged = ClusterClients::default();
     let (mut clients, mut denials, mut failed_logins) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut refusals = BTreeMap::new();
     for (broker, response) in responses {
         merged.omitted += usize::try_from(response.omitted_clients).unwrap_or(0);
         merged.throttles.extend(response.throttles.into_iter().map(|entry| throttle(broker, entry)));
@@ -215,6 +246,9 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
         for entry in response.failed_logins {
             add_failed_login(&mut failed_logins, entry);
         }
+        for entry in response.refusals {
+            add_refusal(&mut refusals, entry);
+        }
     }
     merged.clients.extend(clients.into_values());
     merged.clients.sort_by_key(|it| {
@@ -225,6 +259,8 @@ fn merge(responses: Vec<(i32, DescribeClientsResponse)>) -> ClusterClients {
     merged.denials.sort_by_key(|denial| denial.age);
     merged.failed_logins.extend(failed_logins.into_values());
     merged.failed_logins.sort_by_key(|login| login.age);
+    merged.refusals.extend(refusals.into_values());
+    merged.refusals.sort_by_key(|refusal| refusal.age);
     merged
 }
 
@@ -269,6 +305,16 @@ fn add_failed_login(logins: &mut BTreeMap<[String; 4], FailedLogin>, entry: Fail
         });
     add(&mut login.count, entry.count);
     login.age = login.age.min(time_in(entry.age_ms).unwrap_or_default());
+}
+
+fn add_refusal(refusals: &mut BTreeMap<([String; 4], RefusalCause), Refusal>, entry: RefusalEntry) {
+    let names = [entry.topic_name, entry.principal, entry.address, entry.client_id];
+    let refusal = refusals.entry((names, RefusalCause::from_code(entry.cause))).or_insert_with_key(|key| {
+        let ([topic, principal, address, client_id], cause) = key.clone();
+        Refusal { topic, principal, address, client_id, cause, count: 0, age: Duration::MAX }
+    });
+    add(&mut refusal.count, entry.count);
+    refusal.age = refusal.age.min(time_in(entry.age_ms).unwrap_or_default());
 }
 
 fn add(sum: &mut u64, amount: i64) {

@@ -1,6 +1,6 @@
 //! Records that replicas have had and lack, which only Dohle's brokers report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -24,6 +24,10 @@ pub struct ClusterDamage {
     pub records: Vec<DamagedRecords>,
     /// The number of further ranges, which did not fit into the responses.
     pub omitted: usize,
+    /// The replicas that are offline although their log directories work, each with its broker.
+    pub offline: Vec<(PartitionName, i32)>,
+    /// The topics of which brokers have partitions that the metadata of a rebuilt quorum lacks.
+    pub stray_topics: BTreeSet<String>,
     /// By the id of each broker that has answered.
     pub brokers: BTreeMap<i32, BrokerChecks>,
 }
@@ -37,6 +41,8 @@ pub struct BrokerChecks {
     pub last_check_age: Option<Duration>,
     /// The number of damaged segments that it has replaced since its start.
     pub repaired_segments: u64,
+    /// The size of the records that it has removed from its logs, and keeps for an operator.
+    pub set_aside_bytes: u64,
     /// By how much its clock is ahead of most others, if that keeps it from deleting by time.
     pub clock_lead: Option<Duration>,
     /// By how much its clock is behind most others, if it uses their time instead.
@@ -116,10 +122,14 @@ impl ClusterDamage {
             pending: usize::try_from(response.pending_checks).unwrap_or(0),
             last_check_age: time_in(response.last_check_age_ms),
             repaired_segments: u64::try_from(response.repaired_segments).unwrap_or(0),
+            set_aside_bytes: u64::try_from(response.set_aside_bytes).unwrap_or(0),
             clock_lead: time_in(response.clock_lead_ms),
             clock_lag: time_in(response.clock_lag_ms),
         };
         self.brokers.insert(broker, checks);
+        self.offline
+            .extend(response.offline_replicas.into_iter().map(|it| ((it.topic_name, it.partition_index), broker)));
+        self.stray_topics.extend(response.stray_topic_names);
         self.omitted += usize::try_from(response.omitted_entries).unwrap_or(0);
         self.records.extend(response.damage.into_iter().map(|entry| DamagedRecords::new(broker, entry)));
         self.records.sort_by(|a, b| (&a.partition, a.offsets.start).cmp(&(&b.partition, b.offsets.start)));
@@ -138,7 +148,7 @@ impl ClusterDamage {
         self.brokers.values().fold(0, |sum, checks| sum.saturating_add(checks.repaired_segments))
     }
 
-    /// What is wrong: first lost records, then damaged ones and clocks.
+    /// What is wrong: first lost records, then damaged ones, offline replicas, clocks, and what was set aside.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let (lost, damaged): (Vec<_>, Vec<_>) =
@@ -146,10 +156,16 @@ impl ClusterDamage {
         let mut findings = Vec::new();
         findings.extend((!lost.is_empty()).then_some(Finding::RecordsLost(lost)));
         findings.extend((!damaged.is_empty()).then_some(Finding::ReplicasDamaged(damaged)));
+        findings.extend((!self.offline.is_empty()).then(|| Finding::ReplicasOffline(self.offline.clone())));
         for (broker, checks) in &self.brokers {
             findings.extend(checks.clock_lead.map(|lead| Finding::ClockAhead { broker: *broker, lead }));
             findings.extend(checks.clock_lag.map(|lag| Finding::ClockBehind { broker: *broker, lag }));
+            if let size_bytes @ 1.. = checks.set_aside_bytes {
+                findings.push(Finding::RecordsSetAside { broker: *broker, size_bytes });
+            }
         }
+        let strays = Vec::from_iter(self.stray_topics.iter().cloned());
+        findings.extend((!strays.is_empty()).then_some(Finding::StrayTopics(strays)));
         findings
     }
 }

@@ -2,6 +2,7 @@
 //! to their topic. It needs only requests that Apache Kafka has, too.
 
 mod journal;
+mod journal_topic;
 mod letter;
 mod readers;
 mod resending;

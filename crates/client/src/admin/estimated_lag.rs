@@ -10,8 +10,6 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{DescribeGroupLagRequest, ListOffsetsRequest, ListOffsetsResponse};
-use dohle_seams::WallClock as _;
-use dohle_seams::live::LiveClock;
 use futures_util::future::join5;
 
 use super::{Admin, GroupLag, GroupListing, Lag, MemberDescription, OffsetSpec, PartitionProgress, Results};
@@ -87,7 +85,7 @@ impl Admin {
                 }
             }
         }
-        let now_ms = LiveClock.now_ms();
+        let now_ms = self.cluster.now_ms();
         let dates = date_offsets(&self.cluster.operation("listOffsets"), oldest, now_ms).await?;
 
         let complete = |GroupOffsets { mut group, partitions, .. }: GroupOffsets| {

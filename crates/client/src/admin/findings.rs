@@ -7,13 +7,15 @@ mod codes;
 use std::fmt;
 use std::time::Duration;
 
+use dohle_model::readable::size;
+
 pub(super) use self::cluster::racks;
 pub use self::cluster::{ControllerState, ReplicaCounts};
 pub use self::codes::{FindingCode, Severity};
 use super::damage::some_of;
 use super::{
-    BrokerRequirement, DamagedRecords, LagFinding, MirrorFinding, NotReadyCause, OpenTransaction, TieringFinding,
-    counted, rounded_time,
+    ApplicationFinding, BlockingCause, BrokerRequirement, DamagedRecords, LagFinding, MirrorFinding, NotReadyCause,
+    OpenTransaction, TieringFinding, counted, named, rounded_time,
 };
 use crate::fetcher::PartitionName;
 
@@ -65,6 +67,15 @@ pub enum Finding {
     },
     /// The active controller does not hear from this voter.
     ControllerSilent(ControllerState),
+    /// One failure would stop the metadata quorum, although enough controllers run.
+    ControllersWithoutVote {
+        /// The ids of those that only observe it.
+        controllers: Vec<i32>,
+        /// The number of voters.
+        voters: usize,
+    },
+    /// These partitions have an in-sync replica that is down, and no controller can remove it.
+    AcksAllStalled(AffectedPartitions),
     /// These partitions have no leader.
     NoLeader(AffectedPartitions),
     /// These partitions have fewer in-sync replicas than `min.insync.replicas`.
@@ -75,6 +86,17 @@ pub enum Finding {
     RecordsLost(Vec<DamagedRecords>),
     /// Replicas lack these records, which others have or may have.
     ReplicasDamaged(Vec<DamagedRecords>),
+    /// These replicas, each with its broker, are offline although their log directories work.
+    ReplicasOffline(Vec<(PartitionName, i32)>),
+    /// A broker keeps records that it has removed from its logs.
+    RecordsSetAside {
+        /// Its id.
+        broker: i32,
+        /// The size of their files.
+        size_bytes: u64,
+    },
+    /// Brokers have partitions of these topics that the metadata of a rebuilt quorum lacks.
+    StrayTopics(Vec<String>),
     /// The clock of a broker is far ahead of most others.
     ClockAhead {
         /// Its id.
@@ -116,6 +138,8 @@ pub enum Finding {
     ShareGroupBlocked {
         /// The id of the group.
         group: String,
+        /// Why they are unfinished.
+        cause: BlockingCause,
         /// The partition and the offset of each record.
         records: Vec<(PartitionName, i64)>,
     },
@@ -138,23 +162,25 @@ pub enum Finding {
         /// What that is.
         finding: LagFinding,
     },
+    /// An application is in trouble.
+    Application(ApplicationFinding),
     /// Something is wrong with tiered storage.
     Tiering(TieringFinding),
     /// Something is wrong with a mirror.
     Mirror(MirrorFinding),
-    /// Something needs more brokers than are up.
+    /// Something needs more brokers than are registered.
     TooFewBrokers {
         /// What needs them.
         requirement: BrokerRequirement,
-        /// The number of brokers that are up.
-        up: usize,
+        /// The number of registered brokers.
+        registered: usize,
     },
 }
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject<'a> {
-    /// The metadata quorum, or the number of brokers.
+    /// The metadata quorum, or several kinds of things.
     Cluster,
     /// The brokers with these ids.
     Brokers(&'a [i32]),
@@ -202,11 +228,16 @@ impl Finding {
             Self::DiskAlmostFull { .. } => FindingCode::DiskAlmostFull,
             Self::NoActiveController { .. } => FindingCode::NoActiveController,
             Self::ControllerSilent(_) => FindingCode::ControllerSilent,
+            Self::ControllersWithoutVote { .. } => FindingCode::ControllersWithoutVote,
+            Self::AcksAllStalled(_) => FindingCode::AcksAllStalled,
             Self::NoLeader(_) => FindingCode::NoLeader,
             Self::UnderMinIsr(_) => FindingCode::UnderMinIsr,
             Self::UnderReplicated(_) => FindingCode::UnderReplicated,
             Self::RecordsLost(_) => FindingCode::RecordsLost,
             Self::ReplicasDamaged(_) => FindingCode::ReplicaDamaged,
+            Self::ReplicasOffline(_) => FindingCode::ReplicaOffline,
+            Self::RecordsSetAside { .. } => FindingCode::RecordsSetAside,
+            Self::StrayTopics(_) => FindingCode::StrayTopics,
             Self::ClockAhead { .. } => FindingCode::ClockAhead,
             Self::ClockBehind { .. } => FindingCode::ClockBehind,
             Self::BadlySpread(_) => FindingCode::RacksBadlyUsed,
@@ -220,6 +251,7 @@ impl Finding {
             Self::StreamsGroupNotReady { .. } => FindingCode::StreamsGroupNotReady,
             Self::TooFewBrokers { .. } => FindingCode::TooFewBrokers,
             Self::Lag { finding, .. } => finding.code(),
+            Self::Application(finding) => finding.code(),
             Self::Tiering(finding) => finding.code(),
             Self::Mirror(finding) => finding.code(),
         }
@@ -235,9 +267,14 @@ impl Finding {
     #[must_use]
     pub fn subject(&self) -> Subject<'_> {
         match self {
-            Self::NoActiveController { .. } | Self::TooFewBrokers { .. } => Subject::Cluster,
+            Self::NoActiveController { .. }
+            | Self::ControllersWithoutVote { .. }
+            | Self::ReplicasOffline(_)
+            | Self::StrayTopics(_)
+            | Self::TooFewBrokers { .. } => Subject::Cluster,
             Self::BrokerDown { broker, .. }
             | Self::ReportMissing { broker, .. }
+            | Self::RecordsSetAside { broker, .. }
             | Self::ClockAhead { broker, .. }
             | Self::ClockBehind { broker, .. }
             | Self::TransactionsUnknown { broker, .. }
@@ -249,6 +286,7 @@ impl Finding {
             }
             Self::UnreplicatedInternalTopics(topics) => Subject::Topics(topics),
             Self::NoLeader(partitions)
+            | Self::AcksAllStalled(partitions)
             | Self::UnderMinIsr(partitions)
             | Self::UnderReplicated(partitions)
             | Self::BadlySpread(partitions)
@@ -259,6 +297,7 @@ impl Finding {
             | Self::ShareGroupBlocked { group, .. }
             | Self::StreamsGroupNotReady { group, .. }
             | Self::Lag { group, .. } => Subject::Group(group),
+            Self::Application(finding) => finding.subject(),
             Self::Tiering(finding) => finding.subject(),
             Self::Mirror(finding) => Subject::Mirror(&finding.mirror),
         }
@@ -272,8 +311,8 @@ impl Finding {
                 "Read its log, and start it again. If it is gone for good, move its replicas and unregister it."
             }
             Self::BrokersUnreachable { .. } => {
-                "The controller fences a dead broker within seconds. If this lasts, check the way from here: the \
-                 advertised address, the network, and the login, with Kerberos also each KDC."
+                "The controller fences a dead broker within seconds. If this lasts, check the way from here: its \
+                 advertised.listeners, the network, and the login, with Kerberos also each KDC."
             }
             Self::ReportMissing { .. } => {
                 "Its coordinators may be loading, or lack replicas. If this lasts, read its log."
@@ -288,7 +327,11 @@ impl Finding {
             Self::ControllerSilent(_) => {
                 "Start it again, or check its network. The cluster needs a majority of its controllers."
             }
-            Self::NoLeader(_) => "Start a broker that was in sync last. An unclean election may lose records.",
+            Self::ControllersWithoutVote { .. } => {
+                "Run `dohle kafka-metadata-quorum add-controller` with the configuration of each of them."
+            }
+            Self::AcksAllStalled(_) => "Start the brokers that are down, or a majority of the controllers.",
+            Self::NoLeader(_) => "Start the brokers that have their replicas. An unclean election may lose records.",
             Self::UnderMinIsr(_) => {
                 "Bring the other replicas back in sync. Lowering min.insync.replicas risks records."
             }
@@ -300,6 +343,13 @@ impl Finding {
             Self::ReplicasDamaged(_) => {
                 "The broker fetches them from another replica. Start all brokers of the partition, and check the disk."
             }
+            Self::ReplicasOffline(_) => {
+                "The broker's log names the cause. Restart it, and the replica goes on with the files that it has."
+            }
+            Self::RecordsSetAside { .. } => {
+                "Its log names the folders and the reason. Save what you need: they expire, and a full disk deletes them."
+            }
+            Self::StrayTopics(_) => "`dohle recover topics` lists these partitions, and makes topics of them again.",
             Self::ClockAhead { .. } | Self::ClockBehind { .. } => {
                 "Correct the clock that is wrong. Until then, this broker deletes nothing by time."
             }
@@ -316,14 +366,13 @@ impl Finding {
                 "The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`."
             }
             Self::TransactionsUnknown { .. } => "Its coordinators may be loading. If this lasts, read its log.",
-            Self::ShareGroupBlocked { .. } => {
-                "If this lasts, find the member that holds the record. The group goes on once it is accepted or rejected."
-            }
+            Self::ShareGroupBlocked { cause, .. } => cause.remedy(),
             Self::ShareGroupsUnknown { .. } => {
                 "Apache Kafka never does. If it runs Dohle and this lasts, read its log."
             }
             Self::StreamsGroupNotReady { cause, .. } => cause.advice(),
             Self::Lag { finding, .. } => finding.remedy(),
+            Self::Application(finding) => finding.remedy(),
             Self::Tiering(finding) => finding.remedy(),
             Self::Mirror(finding) => finding.remedy(),
             Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
@@ -355,11 +404,29 @@ impl fmt::Display for Finding {
             Self::ControllerSilent(ControllerState { id, silence: Some(time), .. }) => {
                 write!(f, "controller {id} has been silent for {} s", time.as_secs())
             }
+            Self::ControllersWithoutVote { controllers, voters } => {
+                let (voters, others) = (counted(*voters, "voter"), named("controller", controllers));
+                write!(f, "the metadata quorum survives no failure: it has {voters}, and lacks the vote of {others}")
+            }
+            Self::AcksAllStalled(partitions) => {
+                write!(f, "producers with acks=all wait for an in-sync replica that is down in {partitions}")
+            }
             Self::NoLeader(partitions) => write!(f, "no leader for {partitions}"),
             Self::UnderMinIsr(partitions) => write!(f, "too few in-sync replicas for acks=all in {partitions}"),
             Self::UnderReplicated(partitions) => write!(f, "replicas out of sync in {partitions}"),
             Self::RecordsLost(records) => write!(f, "no replica can provide {}", some_of(records)),
             Self::ReplicasDamaged(records) => write!(f, "damaged records await their repair: {}", some_of(records)),
+            Self::ReplicasOffline(replicas) => {
+                let names =
+                    replicas.iter().map(|((topic, index), broker)| format!("{topic}-{index} on broker {broker}"));
+                write!(f, "offline until a restart: {}", named("replica", &Vec::from_iter(names)))
+            }
+            Self::RecordsSetAside { broker, size_bytes } => {
+                write!(f, "broker {broker} has set aside {} of records", size(*size_bytes))
+            }
+            Self::StrayTopics(topics) => {
+                write!(f, "brokers have partitions that the rebuilt metadata lacks, of {}", named("topic", topics))
+            }
             Self::ClockAhead { broker, lead } => {
                 write!(f, "the clock of broker {broker} is {} ahead of most other brokers'", rounded_time(*lead))
             }
@@ -392,21 +459,31 @@ impl fmt::Display for Finding {
             Self::TransactionsUnknown { broker, reason } => {
                 write!(f, "broker {broker} does not report on transactions: {reason}")
             }
-            Self::ShareGroupBlocked { group, records } => {
-                let named = records.iter().take(NAMED_MAX);
-                let named = named
-                    .map(|((topic, index), offset)| format!("the record at offset {offset} blocks {topic}-{index}"));
+            Self::ShareGroupBlocked { group, cause, records } => {
+                let named = records.iter().take(NAMED_MAX).map(|((topic, index), offset)| match cause {
+                    BlockingCause::Record => format!("the record at offset {offset} blocks {topic}-{index}"),
+                    BlockingCause::DeadLetters => {
+                        format!("unwritten dead letters block {topic}-{index} at offset {offset}")
+                    }
+                    BlockingCause::Pauses => {
+                        format!("too many paused records block {topic}-{index} at offset {offset}")
+                    }
+                });
                 let more = if records.len() > NAMED_MAX { ", ..." } else { "" };
                 write!(f, "{group}: {}{more}", Vec::from_iter(named).join(", "))
             }
             Self::ShareGroupsUnknown { broker } => write!(f, "broker {broker} does not report on share groups"),
             Self::StreamsGroupNotReady { group, cause } => write!(f, "streams group {group} is not ready: {cause}"),
             Self::Lag { group, finding } => write!(f, "{group}: {finding}"),
+            Self::Application(finding) => write!(f, "{finding}"),
             Self::Tiering(finding) => write!(f, "{finding}"),
-            Self::Mirror(finding) => write!(f, "{finding}"),
-            Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, up } => {
-                let verb = if *up == 1 { "is" } else { "are" };
-                write!(f, "{consequence}: {property} is {brokers}, and {} {verb} up", counted(*up, "broker"))
+            Self::Mirror(finding) => fmt::Display::fmt(finding, f),
+            Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, registered } => {
+                write!(
+                    f,
+                    "{consequence}: {property} is {brokers}, and the cluster has {}",
+                    counted(*registered, "broker")
+                )
             }
         }
     }

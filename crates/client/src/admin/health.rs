@@ -9,20 +9,20 @@ use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHe
 use dohle_protocol::messages::{
     DescribeDamageResponse, DescribeMirrorsResponse, DescribeRemoteStorageResponse, DescribeShareGroupHealthRequest,
 };
-use dohle_seams::WallClock;
-use dohle_seams::live::LiveClock;
 use futures_util::future::{join, join_all, join3};
 
 use super::findings::racks;
 use super::mirrors::Mirrors;
 use super::{
-    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Liveness, LogDirDescription,
-    NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers, only,
+    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Finding, Liveness,
+    LogDirDescription, NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers,
+    only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
 
 const MIN_ISR: &str = "min.insync.replicas";
+const ROLES: &str = "process.roles";
 /// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it
 /// exists, the property has no effect.
 const REQUIREMENTS: [(&str, &str, Option<&str>); 4] = [
@@ -70,6 +70,8 @@ pub struct ClusterHealth {
     pub damage: ClusterDamage,
     /// What needs a certain number of brokers and has not been done yet.
     pub requirements: BTreeSet<BrokerRequirement>,
+    /// The troubles of applications. Empty until [`Admin::examine_applications`] has added them.
+    pub applications: Vec<Finding>,
     /// What the client may not see.
     pub hidden: BTreeSet<HiddenPart>,
 }
@@ -129,6 +131,8 @@ pub struct BrokerState {
     pub log_dirs: Vec<LogDirDescription>,
     /// The number of groups that it coordinates, by state.
     pub groups: BTreeMap<String, usize>,
+    /// Whether its process is known to be a controller, too.
+    pub is_combined: bool,
     /// Why it has not reported all of this, although it answers.
     pub failure: Option<ClientError>,
 }
@@ -228,7 +232,7 @@ impl Admin {
         }
         let mut health = ClusterHealth {
             id: liveness.id.clone(),
-            examined_at_ms: LiveClock.now_ms(),
+            examined_at_ms: self.cluster.now_ms(),
             brokers,
             quorum: liveness.quorum.clone(),
             topics,
@@ -242,6 +246,7 @@ impl Admin {
             mirrors: Mirrors::merge(mirrors),
             damage,
             requirements,
+            applications: Vec::new(),
             hidden,
         };
         admin.examine_share_groups(&mut health, has_share_groups, detail).await;
@@ -317,10 +322,12 @@ impl Admin {
             }
             *answers.state.groups.entry(group.group_state).or_default() += 1;
         }
-        let names = Some(REQUIREMENTS.map(|(property, ..)| property.to_owned()).to_vec());
+        let names = REQUIREMENTS.into_iter().map(|(property, ..)| property).chain([ROLES]);
+        let names = Some(names.map(str::to_owned).collect());
         let options = DescribeConfigsOptions { names, include_synonyms: false };
         let configs = only(self.describe_configs(&[ConfigResourceType::Broker.named(id)], &options).await);
         answers.configs = visible(configs, HiddenPart::BrokerConfigs, &mut answers.hidden)?.unwrap_or_default();
+        answers.state.is_combined = value(&answers.configs, ROLES).is_some_and(|roles| roles.contains("controller"));
         Ok(())
     }
 
@@ -399,5 +406,9 @@ fn visible<T>(
 }
 
 fn number(configs: &[ConfigEntry], name: &str) -> Option<usize> {
-    configs.iter().find(|config| config.name == name)?.value.as_ref()?.parse().ok()
+    value(configs, name)?.parse().ok()
+}
+
+fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    configs.iter().find(|config| config.name == name)?.value.as_deref()
 }

@@ -160,6 +160,10 @@ impl fmt::Display for MirrorFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match &self.trouble {
             MirrorTrouble::SourceUnusable(reason) => format!("cannot use its source: {reason}"),
+            // The alternate form precedes the details, which have the reasons.
+            MirrorTrouble::Failed { partitions, .. } if f.alternate() => {
+                format!("has failed in {}", counted(partitions.len(), "partition"))
+            }
             MirrorTrouble::Failed { partitions, .. } => format!("has failed in {}", with_first_reason(partitions)),
             MirrorTrouble::Stalled(partitions) => format!("copies nothing in {}", with_first_reason(partitions)),
             MirrorTrouble::Warnings(count) => format!("has {}", counted(*count, "warning")),

@@ -8,6 +8,7 @@
 //! ([`ClientError::Unsupported`]), or because it refuses the login or the request ([`ClientError::Refused`]).
 
 mod acls;
+mod applications;
 pub mod balance;
 mod clients;
 mod cluster;
@@ -62,7 +63,8 @@ pub use self::acls::{
     AccessControlEntry, AclFilter, Acls, PatternType, ResourcePattern, operation_name, resource_type_name,
     supported_operations,
 };
-pub use self::clients::{ClusterClients, ConnectedClient, Denial, FailedLogin, Throttle};
+pub use self::applications::{ApplicationFinding, REBALANCES_WITHIN};
+pub use self::clients::{ClusterClients, ConnectedClient, Denial, FailedLogin, Refusal, Throttle};
 pub use self::cluster::{ApiVersion, ClusterDescription};
 pub use self::configs::{
     ConfigChanges, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, ConfigSynonym, DescribeConfigsOptions,
@@ -103,7 +105,7 @@ pub use self::rebalances::{Rebalance, RebalanceCause, RebalanceMember, Rebalance
 pub use self::recovery::{QuorumOutage, StrayTopic};
 pub use self::remote_storage::{BucketState, RemoteStorage, TieredAmounts, TieredLog, TieringFinding};
 pub use self::scram::{ScramCredentialInfo, ScramCredentialUpsertion};
-pub use self::share_deliveries::ShareDeliveries;
+pub use self::share_deliveries::{BlockingCause, ShareDeliveries};
 pub use self::share_groups::{ShareGroupDescription, ShareGroupOffsets, SharePartitionOffsetInfo};
 pub use self::streams_groups::{
     NotReadyCause, StoredTopology, StreamsAssignment, StreamsGroupDescription, StreamsMemberDescription, Subtopology,

@@ -47,6 +47,7 @@ impl Problem {
 fn results_from(finding: &Finding, cause: &Finding) -> bool {
     match (cause, finding) {
         (Finding::Mirror(cause), Finding::Mirror(finding)) => finding.results_from(cause),
+        (Finding::NoActiveController { .. }, Finding::AcksAllStalled(_)) => true,
         _ => cause.code() == FindingCode::BucketUnusable && finding.code() == FindingCode::UploadsOverdue,
     }
 }
@@ -84,9 +85,6 @@ impl ClusterHealth {
         match finding {
             _ if brokers.is_empty() => false,
             Finding::ControllerSilent(voter) => problem.is_about_absence() && brokers.contains(&voter.id),
-            Finding::TooFewBrokers { requirement, .. } => {
-                problem.is_about_absence() && requirement.brokers <= self.brokers.len()
-            }
             Finding::NoLeader(_) => {
                 partitions.all(|it| it.leader.is_some() || it.replicas.iter().any(|id| brokers.contains(id)))
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dohle_protocol::messages::describe_rebalances_response::{DescribedCause, DescribedRebalance};
 use dohle_protocol::messages::{DescribeRebalancesRequest, DescribeRebalancesResponse};
 pub use dohle_protocol::rebalances::RebalanceReason;
+use dohle_protocol::rebalances::SLOW_POLL_REMEDY;
 use futures_util::future::join_all;
 
 use super::own_apis::time_in;
@@ -154,18 +155,20 @@ fn cause(described: DescribedCause) -> RebalanceCause {
 }
 
 impl RebalanceCause {
+    /// Whether the member has taken too long between two polls.
+    #[must_use]
+    pub fn is_slow_poll(&self) -> bool {
+        self.reason.is_some_and(|reason| reason.is_slow_poll(self.client_reason.as_deref()))
+    }
+
     /// What an operator can do about it. `None` for the causes that are part of normal operation.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
-        const SLOW_POLL: &str =
-            "The consumer took too long between two polls. Lower max.poll.records, or raise max.poll.interval.ms.";
         Some(match self.reason? {
             RebalanceReason::SessionExpired => {
                 "The client has crashed, was paused or has lost its connection. Look at its log, and close consumers before they exit."
             }
-            RebalanceReason::MissedJoin | RebalanceReason::MissedSync | RebalanceReason::MissedRevocation => SLOW_POLL,
-            // The Java client leaves by itself when max.poll.interval.ms has passed.
-            RebalanceReason::Left if self.client_reason.as_ref()?.contains("poll timeout has expired") => SLOW_POLL,
+            _ if self.is_slow_poll() => SLOW_POLL_REMEDY,
             RebalanceReason::AssignmentNotStored => "Check that __consumer_offsets has enough in-sync replicas.",
             RebalanceReason::SizeExceeded => "Run fewer members, or raise group.max.size.",
             RebalanceReason::InitializationRepeated => "Check that __share_group_state has enough in-sync replicas.",
@@ -267,6 +270,7 @@ mod tests {
         };
         assert_eq!(left("the consumer is being closed").advice(), None);
         assert!(left("consumer poll timeout has expired.").advice().unwrap().contains("max.poll.interval.ms"));
+        assert!(left("max.poll.interval.ms exceeded").is_slow_poll());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What the leaders of its partitions know about the deliveries to a share group. Only Dohle reports it.
 
 use dohle_protocol::messages::DescribeShareGroupHealthRequest;
+pub use dohle_protocol::share_groups::BlockingCause;
 
 use super::Admin;
 use super::own_apis::UnansweredBrokers;
@@ -23,8 +24,9 @@ pub struct ShareDeliveries {
     pub dead_letters_given_up: i64,
     /// Why the dead-letter topic would lose letters, or the records in them.
     pub dead_letter_topic_problem: Option<String>,
-    /// The offsets of unfinished records that keep later ones of their partitions from being delivered.
-    pub blocking_records: Vec<(PartitionName, i64)>,
+    /// The offsets of unfinished records that keep later ones of their partitions from being delivered, with the
+    /// causes.
+    pub blocking_records: Vec<(PartitionName, i64, BlockingCause)>,
     /// The brokers that are not counted.
     pub unanswered: UnansweredBrokers,
 }
@@ -46,7 +48,9 @@ impl Admin {
                 sum.dead_letter_topic_problem = Some(part.dead_letter_topic_problem);
             }
             let blocking = part.blocking_records.into_iter();
-            sum.blocking_records.extend(blocking.map(|it| ((it.topic_name, it.partition_index), it.offset)));
+            sum.blocking_records.extend(
+                blocking.map(|it| ((it.topic_name, it.partition_index), it.offset, BlockingCause::from_code(it.cause))),
+            );
         }
         Ok(sum)
     }

@@ -1,9 +1,9 @@
-//! The connected clients, and why some are throttled, denied or cannot log in.
+//! The connected clients, and why some are throttled, denied or refused.
 
 use std::time::Duration;
 
 use dohle_client::ClientError;
-use dohle_client::admin::{ClusterClients, ConnectedClient, Denial, FailedLogin, Throttle};
+use dohle_client::admin::{ClusterClients, ConnectedClient, Denial, FailedLogin, Refusal, Throttle};
 use maud::{Markup, html};
 
 use super::brokers::unanswered;
@@ -20,14 +20,16 @@ enum View {
     Throttled,
     Denied,
     FailedLogins,
+    Refused,
 }
 
 /// Each view with the value of its parameter `view`, and its tab.
-const VIEWS: [(View, Option<&str>, &str); 4] = [
+const VIEWS: [(View, Option<&str>, &str); 5] = [
     (View::Connected, None, "Connected"),
     (View::Throttled, Some("throttled"), "Throttled"),
     (View::Denied, Some("denied"), "Denied"),
     (View::FailedLogins, Some("logins"), "Failed logins"),
+    (View::Refused, Some("refused"), "Refused records"),
 ];
 
 async fn show(request: Request) -> PageResult {
@@ -53,6 +55,7 @@ async fn show(request: Request) -> PageResult {
         View::Throttled => throttled(&request, &cluster.throttles, is_complete),
         View::Denied => denied(&request, &cluster.denials, is_complete),
         View::FailedLogins => failed_logins(&request, &cluster.failed_logins, is_complete),
+        View::Refused => refused(&request, &cluster.refusals, is_complete),
     };
     let body =
         ui::refreshing("clients", html! { (unanswered(&cluster.unanswered)) (ui::figures(figures(&cluster))) (table) });
@@ -223,6 +226,31 @@ fn failed_logins(request: &Request, logins: &[FailedLogin], is_complete: bool) -
     ];
     let table = Table::new("Failed logins", columns).rows(rows).listing(&listing, logins.len()).searchable();
     html! { (table.complete_if(is_complete).empty("No login has failed in the last hour", "Failed TLS handshakes and SASL logins appear here with the reason.")) }
+}
+
+fn refused(request: &Request, refusals: &[Refusal], is_complete: bool) -> Markup {
+    let listing = Listing::new(&request.current_url(), "");
+    let matches =
+        |it: &&Refusal| [&it.topic, &it.client_id, &it.principal, &it.address].iter().any(|text| listing.matches(text));
+    let refusals: Vec<_> = refusals.iter().filter(matches).collect();
+    let rows = listing.visible(&refusals).iter().map(|it| {
+        [
+            ui::link(request.url(&["topics", &it.topic]), &it.topic),
+            html! { (client_id(&it.client_id)) (ui::remark(html! { (ui::name(&it.principal)) " at " (it.address) })) },
+            html! { (ui::capitalized(it.cause)) (ui::remark(it.cause.remedy())) },
+            ui::number(it.count),
+            html! { (seconds(it.age)) " ago" },
+        ]
+    });
+    let columns = [
+        Column::text("Topic"),
+        Column::text("Client id"),
+        Column::text("Why"),
+        Column::number("Batches"),
+        Column::short("Last"),
+    ];
+    let table = Table::new("Refused records", columns).rows(rows).listing(&listing, refusals.len()).searchable();
+    html! { (table.complete_if(is_complete).empty("No record was refused in the last hour", "A batch that is too large or not valid appears here with the reason.")) }
 }
 
 fn client_id(id: &str) -> Markup {

@@ -16,6 +16,7 @@ mod tiering;
 mod topics;
 mod transactions;
 mod users;
+mod visibility;
 
 use crate::http::Route;
 

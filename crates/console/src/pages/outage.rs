@@ -14,6 +14,8 @@ use crate::http::{PageError, PageFunction, PageResult, Request, Response};
 use crate::ui::{self, Tone};
 
 const CONSEQUENCE: &str = "What rests on that is missing or shown as unknown.";
+/// Ends a sentence about an address. The console of a node connects to the one that the node advertises.
+pub(super) const ADVERTISED: &str = ", and that its advertised.listeners can be reached from here.";
 /// While a page is late, the nodes are asked again at this interval.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -39,7 +41,7 @@ pub(super) async fn around(request: Request, page: PageFunction) -> PageResult {
 
 fn unreachable(request: &Request, error: &ClientError) -> PageError {
     let (cause, servers) = (ui::capitalized(error.message()), request.bootstrap_servers());
-    let message = format!("{}. Check that a broker runs at {servers}.", cause.trim_end_matches('.'));
+    let message = format!("{}. Check that a broker runs at {servers}{ADVERTISED}", cause.trim_end_matches('.'));
     PageError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 

@@ -14,6 +14,7 @@ use maud::{Markup, html};
 use tokio::time::{Instant, timeout};
 
 use self::activity::Activity;
+use super::outage::ADVERTISED;
 use crate::http::{PageResult, Request, Route};
 use crate::ui::{self, Page, Section, Tone};
 
@@ -60,7 +61,7 @@ async fn state(request: &Request) -> Markup {
     let (cluster, moves, activity) = match read.await {
         Ok(read) => read,
         Err(error) => {
-            let advice = html! { p { (ui::capitalized(error.message())) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } "." } };
+            let advice = html! { p { (ui::capitalized(error.message())) } p { "Check that a broker runs at " code { (request.bootstrap_servers()) } (ADVERTISED) } };
             return ui::notice(Tone::Bad, "The cluster does not answer", advice);
         }
     };
@@ -75,5 +76,6 @@ async fn state(request: &Request) -> Markup {
         @if let Some(moves) = &moves { (health::moves(request, &cluster, moves)) }
         (ui::columns(html! { (activity.busiest_topics(request)) (activity.groups_behind(request, &cluster)) }))
         (health::hidden_parts(&cluster))
+        @if cluster.hidden.is_empty() { (super::visibility::note(request, "topics and groups").await) }
     }
 }

@@ -35,7 +35,8 @@ async fn list(request: Request) -> PageResult {
         Some("all") => (transactional_ids(&request).await?, false),
         Some(_) => return Err(PageError::invalid("The view of the transactions must be \"all\", or be left out.")),
     };
-    let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) };
+    let note = super::visibility::note(&request, "transactional ids and topics").await;
+    let body = html! { (without_coordinator("transactional ids", STATE_TOPIC, leaderless_count)) (body) (note) };
     let page = Page::new(Section::Transactions, "Transactions", ui::refreshing("transactions", body))
         .tab("Open", request.path(), is_open)
         .tab("All transactional ids", request.path().with("view", "all"), !is_open);

@@ -421,6 +421,7 @@ impl ClassicGroup {
             .map(|member| self.cause_of(RebalanceReason::MissedJoin, &member.id))
             .collect();
         let timeout = self.rebalance_timeout();
+        late.iter().for_each(|cause| cause.warn_of_slow_poll(&self.id));
         late.into_iter().for_each(|cause| self.rebalances.add(cause.with_timeout(timeout)));
         let gone: Vec<Arc<str>> = self
             .members

@@ -28,8 +28,10 @@ pub(crate) fn leave(
         let code = match group.leaving_member(&identity) {
             Ok(member_id) => {
                 tracing::info!(group_id, %member_id, reason = identity.reason.as_deref().unwrap_or(""), "member left the group");
-                let cause = group.cause_of(RebalanceReason::Left, &member_id);
-                causes.push(cause.with_client_reason(identity.reason.as_deref()));
+                let cause =
+                    group.cause_of(RebalanceReason::Left, &member_id).with_client_reason(identity.reason.as_deref());
+                cause.warn_of_slow_poll(group_id);
+                causes.push(cause);
                 group.remove_member(context, &member_id);
                 ErrorCode::None
             }

@@ -65,6 +65,7 @@ impl ConsumerDraft<'_> {
         for (member_id, cause) in members {
             let reason = cause.reason.summary();
             tracing::info!(group_id = %self.group.id, %member_id, reason, "removing a member");
+            cause.warn_of_slow_poll(&self.group.id);
             self.remove_member(&member_id, cause);
         }
         if self.may_downgrade() {

@@ -107,6 +107,7 @@ impl StreamsGroupManager {
         cause: Cause,
     ) {
         tracing::info!(group_id = %group.id, %member_id, reason = cause.reason.summary(), "removing a member");
+        cause.warn_of_slow_poll(&group.id);
         if group.members[member_id].user_endpoint.is_some() {
             self.states.entry(Arc::clone(&group.id)).or_default().endpoints_changed();
         }

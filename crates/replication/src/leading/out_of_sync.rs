@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use dohle_metadata::{Image, PartitionImage, TopicImage};
-use dohle_model::{BrokerId, DirectoryId, PartitionIndex};
+use dohle_model::{BrokerId, DirectoryId, PartitionIndex, TopicPartition};
 use dohle_protocol::OutOfSyncCause;
 use tokio::time::Instant;
 
@@ -75,6 +75,16 @@ impl ReplicaManager {
                 let (leader, is_being_added) = (placed.leader, placed.adding_replicas.contains(&broker));
                 found.push(OutOfSyncReplica { index, broker, leader, is_being_added, cause, detail, lag });
             }
+        }
+        found
+    }
+
+    /// This broker's replicas that are offline although their log directories work. The last one of an ISR stays there.
+    #[must_use]
+    pub fn offline_replicas(&self, image: &Image) -> Vec<TopicPartition> {
+        let mut found = Vec::new();
+        for hosted in image.topics().filter_map(|topic| self.topic_by_id(topic.id)) {
+            found.extend(hosted.partitions().filter(|it| it.has_lost_files()).map(|it| it.topic_partition().clone()));
         }
         found
     }

@@ -209,7 +209,7 @@ impl History {
         let (max_records, batch_size) = (1 + self.below(20) as i32, self.below(12) as i32);
         let limits = AcquireLimits { mode, max_records, batch_size, has_other_records: self.below(8) == 0 };
         self.window.advance_to_log_start(Offset(self.log_start));
-        let Some(plan) = self.window.plan_fetch(&limits, &self.settings) else {
+        let Some(plan) = self.window.plan_fetch(&limits, Offset(self.log_end), &self.settings) else {
             let summary = self.window.summary();
             // Finished records count until they are written.
             let is_full = summary.in_flight - summary.paused >= self.settings.max_record_locks.into();
@@ -222,7 +222,9 @@ impl History {
         let read = (plan.fetch_offset, batches);
         let acquired = self.window.acquire(&member.into(), &limits, read, self.now, &self.settings);
         let seed = self.seed;
-        if !batches.is_empty() && !limits.has_other_records {
+        // In the turn of unthrottled records, a throttled part of the same batch still comes first.
+        let has_taken_earlier = acquired.first().is_some_and(|records| records.first_offset < plan.fetch_offset);
+        if !batches.is_empty() && !limits.has_other_records && !has_taken_earlier {
             assert_ne!(self.window.next_fetch_offset(&self.settings), Some(plan.fetch_offset), "seed {seed}: stuck");
         }
         let total: i64 = acquired.iter().map(|records| records.count()).sum();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dohle_model::Offset;
+use dohle_protocol::share_groups::BlockingCause;
 
 use super::{BACKOFF, SETTINGS, batch, read};
 use crate::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
@@ -34,7 +35,8 @@ impl Queue {
     fn fetch_with(&mut self, member: &str, mode: AcquireMode, max_records: i32) -> Vec<(i64, i64, i16)> {
         let Self { batch_size, has_other_records, .. } = *self;
         let limits = AcquireLimits { mode, max_records, batch_size, has_other_records };
-        let Some(plan) = self.window.plan_fetch(&limits, &self.settings) else { return Vec::new() };
+        let log_end = self.log.last().map_or(Offset(0), |batch| batch.last_offset.plus(1));
+        let Some(plan) = self.window.plan_fetch(&limits, log_end, &self.settings) else { return Vec::new() };
         let read = (plan.fetch_offset, read(&self.log, plan));
         let acquired = self.window.acquire(&member.into(), &limits, read, self.now, &self.settings);
         acquired.iter().map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_count)).collect()
@@ -69,6 +71,10 @@ impl Queue {
     fn pass(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         self.window.expire_locks(self.now, &self.settings);
+    }
+
+    fn blockage(&self, log_end: i64) -> Option<(i64, BlockingCause)> {
+        self.window.blockage(Offset(log_end), &self.settings).map(|it| (it.offset.0, it.cause))
     }
 
     fn start(&self) -> i64 {
@@ -232,12 +238,12 @@ fn one_unfinished_record_blocks_a_full_window() {
     let log: Vec<_> = (0..200).map(|offset| (offset, offset)).collect();
     let mut queue = Queue::new(&log);
     assert_eq!(queue.fetch("a"), [(0, 99, 1)]);
-    assert_eq!(queue.window.blocking_offset(Offset(200), &SETTINGS), None);
+    assert_eq!(queue.blockage(200), None);
     for offset in 1..100 {
         queue.commit("a", &[(offset, offset, Accept)]);
     }
     assert_eq!((queue.fetch("b"), queue.window.span_count()), (vec![], 2));
-    assert_eq!(queue.window.blocking_offset(Offset(200), &SETTINGS), Some(Offset(0)));
+    assert_eq!(queue.blockage(200), Some((0, BlockingCause::Record)));
     queue.commit("a", &[(0, 0, Release)]);
     assert_eq!(queue.fetch("b"), [(0, 0, 2)]);
     queue.commit("b", &[(0, 0, Accept)]);
@@ -458,7 +464,7 @@ fn paused_record_holds_up_no_other_and_those_behind_it_take_no_memory() {
         let write = queue.commit("a", &[(first, first, Reject), (first + 1, last, Accept)]);
         assert!(first < 200 || (queue.window.span_count(), write.batches.len()) == (2, 2), "{write:?}");
     }
-    assert_eq!(queue.window.blocking_offset(Offset(20_000), &queue.settings), None);
+    assert_eq!(queue.blockage(20_000), None);
     queue.pass(2);
     assert_eq!(queue.fetch("a"), [(0, 0, 2)], "with new records, the response would have all in between");
     queue.commit("a", &[(0, 0, Accept)]);
@@ -474,8 +480,50 @@ fn window_takes_no_new_records_while_too_many_are_paused() {
         queue.commit("a", &[(first, last, Release)]);
     }
     assert_eq!(queue.window.summary().paused, PAUSED_RECORDS_MAX.unsigned_abs() + 100);
+    assert_eq!(queue.blockage(20_000), Some((0, BlockingCause::Pauses)));
     queue.pass(2);
     assert_eq!(queue.fetch("a"), [(0, 99, 2)]);
+}
+
+#[test]
+fn records_that_await_their_dead_letters_block_a_full_window() {
+    for backoff in [SETTINGS.backoff, BACKOFF] {
+        let mut queue = Queue::new(&[(0, 99), (100, 199)]);
+        queue.settings = Settings { has_dead_letter_queue: true, backoff, ..SETTINGS };
+        assert_eq!((queue.fetch("a"), queue.blockage(200)), (vec![(0, 99, 1)], None));
+        queue.commit("a", &[(0, 99, Reject)]);
+        assert_eq!([queue.blockage(200), queue.blockage(100)], [Some((0, BlockingCause::DeadLetters)), None]);
+    }
+}
+
+#[test]
+fn new_records_take_turns_with_last_attempts_only_in_a_group_with_pauses() {
+    for (backoff, second) in [(BACKOFF, (300, 309, 1)), (SETTINGS.backoff, (1, 1, 5))] {
+        let mut queue = Queue::new(&[(0, 299), (300, 309)]);
+        queue.settings.backoff = backoff;
+        queue.window = Window::restore(Offset(0), &[stored(0, 299, DeliveryState::Available, 4)], &queue.settings);
+        assert_eq!([queue.fetch("a"), queue.fetch("a")], [[(0, 0, 5)], [second]]);
+        // Without new records, no fetch is left out.
+        let [third, fourth] = [queue.fetch("a"), queue.fetch("a")].map(|acquired| acquired[0]);
+        assert_eq!((third.2, fourth), (5, (third.0 + 1, third.0 + 1, 5)));
+    }
+}
+
+#[test]
+fn member_that_closes_its_session_hands_its_records_over_without_a_pause() {
+    let mut queue = Queue::new(&[(0, 9), (10, 19)]);
+    queue.settings.backoff = BACKOFF;
+    for member in ["closing", "lost"] {
+        queue.fetch_with(member, BatchOptimized, 10);
+    }
+    queue.commit("closing", &[(0, 0, Release)]);
+    queue.window.hand_over("closing");
+    queue.acknowledge("closing", &[(1, 4, Release)]).unwrap();
+    for member in ["closing", "lost"] {
+        queue.window.release_all(member, &queue.settings);
+    }
+    queue.write();
+    assert_eq!((queue.fetch("next"), queue.window.summary().paused), (vec![(1, 9, 2)], 11));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Chooses the records for a fetch, and locks them.
 //!
 //! Released records come before new ones. As a batch nears the delivery limit, it is delivered in ever smaller parts
-//! and without other records, so that a record that kills its consumers is the only one to be archived.
+//! and without other records, so that a record that kills its consumers is the only one to be archived. Pauses
+//! let thousands of records get that far during an outage, so in such a group every other fetch passes them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -98,10 +99,22 @@ impl Window {
         }
     }
 
-    /// Says which part of the log [`Self::acquire`] needs. `None` if nothing can be acquired.
+    /// The first record below `log_end` that is delivered with its whole batch, if it is the turn of such records.
+    fn unthrottled_turn(&self, log_end: Offset, settings: &Settings) -> Option<Offset> {
+        if !self.has_delivered_throttled || !settings.backoff.is_on() {
+            return None;
+        }
+        let is_unthrottled = |span: &&Span| span.is_available() && span.delivery_count < settings.throttled_from();
+        let in_flight = self.spans.iter().find(is_unthrottled).map(|span| span.offsets.start);
+        let offset = in_flight.or_else(|| (self.room(settings) > 0).then(|| self.end()))?;
+        Some(Offset(offset)).filter(|offset| *offset < log_end)
+    }
+
+    /// Says which part of the log [`Self::acquire`] needs. `None` if nothing can be acquired. The log has no batch to
+    /// read from `log_end` on.
     #[must_use]
-    pub fn plan_fetch(&self, limits: &AcquireLimits, settings: &Settings) -> Option<FetchPlan> {
-        let fetch_offset = self.next_fetch_offset(settings)?;
+    pub fn plan_fetch(&self, limits: &AcquireLimits, log_end: Offset, settings: &Settings) -> Option<FetchPlan> {
+        let fetch_offset = self.unthrottled_turn(log_end, settings).or_else(|| self.next_fetch_offset(settings))?;
         let (mut wanted, bound) = self.allowance(fetch_offset.0, limits.max_records, settings);
         if wanted <= 0 {
             return None;
@@ -110,7 +123,7 @@ impl Window {
         // A response has all batches between its records, and a pause can leave millions of finished ones there.
         let gap_max = if settings.backoff.is_on() { settings.max_record_locks.into() } else { i64::MAX };
         let reach = fetch_offset.0.saturating_add(gap_max);
-        for span in self.spans.iter().take_while(|span| span.offsets.start < reach).filter(|span| span.is_available()) {
+        for span in self.spans.overlapping(fetch_offset.0..reach).filter(|span| span.is_available()) {
             end = match (&span.batch, limits.mode) {
                 (Some(batch), AcquireMode::BatchOptimized) => batch.end,
                 _ => span.offsets.start + span.count().min(wanted),
@@ -148,7 +161,9 @@ impl Window {
             removed.iter_mut().filter(|span| span.is_available()).for_each(Span::skip);
         }
         let offsets = first.base_offset.0.max(self.start)..bound.min(last.last_offset.0 + 1);
-        let lock = Lock { member: Arc::clone(member), expires: now + settings.lock_duration, unwritten: None };
+        let expires = now + settings.lock_duration;
+        let lock = Lock { member: Arc::clone(member), expires, unwritten: None, is_handed_over: false };
+        self.has_delivered_throttled = false;
         let mut acquisition =
             Acquisition { window: self, settings, limits, batches, lock, wanted, acquired: Vec::new() };
         acquisition.take(offsets);
@@ -261,20 +276,17 @@ impl Acquisition<'_> {
             };
             offsets.start = batch.end.min(offsets.end);
             let part = start..offsets.start;
-            let is_throttled = |span: &Span| span.is_available() && span.delivery_count >= self.throttled_from();
+            let is_throttled =
+                |span: &Span| span.is_available() && span.delivery_count >= self.settings.throttled_from();
             if self.window.spans.overlapping(part.clone()).any(is_throttled) {
                 if self.acquired.is_empty() {
                     self.take_again(part, batch.end - batch.start);
+                    self.window.has_delivered_throttled = !self.acquired.is_empty();
                 }
                 return;
             }
             self.take_again(part, batch.end - batch.start);
         }
-    }
-
-    /// The number of deliveries from which on a batch is split.
-    fn throttled_from(&self) -> i16 {
-        (self.settings.delivery_count_limit.saturating_add(1) / 2).max(2)
     }
 
     /// Acquires undelivered records from the start of `offsets`, which form new in-flight batches.
@@ -313,7 +325,7 @@ impl Acquisition<'_> {
 
     /// Acquires available records among `offsets`, which are part of one in-flight batch of `batch_count` offsets.
     fn take_again(&mut self, mut offsets: Range<i64>, batch_count: i64) {
-        let throttled_from = self.throttled_from();
+        let throttled_from = self.settings.throttled_from();
         let (wanted_before, ranges_before) = (self.wanted, self.acquired.len());
         // The size of this part of the batch. It is halved with each delivery.
         let mut part_count = None;

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use super::{Settings, Window};
-use crate::spans::{Outcome, RecordState, Span};
+use crate::spans::{Lock, Outcome, RecordState, Span};
 
-/// So many paused records take no room in a window. With the most locks, the stored state then still fits into a batch
-/// of 1 MiB.
+/// So many records that await a retry take no room in a window. With the most locks, the stored state then still fits
+/// into a batch of 1 MiB.
 pub(crate) const PAUSED_RECORDS_MAX: i64 = 10_000;
 
 /// The pauses of a group.
@@ -37,8 +37,12 @@ impl Backoff {
         Duration::try_from_secs_f64(seconds).map_or(self.max, |pause| pause.min(self.max))
     }
 
-    /// The state of records whose delivery ends now.
-    pub(super) fn apply(&self, outcome: Outcome, delivery_count: i16, now: Duration) -> RecordState {
+    /// The state of records whose lock ends now.
+    pub(super) fn unlock(&self, lock: &Lock, outcome: Outcome, delivery_count: i16, now: Duration) -> RecordState {
+        if lock.is_handed_over { outcome.into() } else { self.apply(outcome, delivery_count, now) }
+    }
+
+    fn apply(&self, outcome: Outcome, delivery_count: i16, now: Duration) -> RecordState {
         if outcome == Outcome::Available && self.is_on() {
             return RecordState::Paused(now + self.after(delivery_count));
         }
@@ -49,16 +53,25 @@ impl Backoff {
 impl Window {
     /// What counts against `share.partition.max.record.locks` in a group with pauses.
     pub(super) fn unfinished_count(&self) -> i64 {
-        let (mut paused, mut others) = (0_i64, 0_i64);
+        let (mut retried, mut others) = (0_i64, 0_i64);
         for span in self.spans.iter().filter(|span| !span.is_finished()) {
-            if span.is_paused() {
-                paused = paused.saturating_add(span.count());
+            if span.awaits_retry() {
+                retried = retried.saturating_add(span.count());
             } else {
                 // One that only waits for its write may be very long, and takes the memory of one record.
                 others = others.saturating_add(if span.state.is_terminal() { 1 } else { span.count() });
             }
         }
-        others.saturating_add((paused - PAUSED_RECORDS_MAX).max(0))
+        others.saturating_add((retried - PAUSED_RECORDS_MAX).max(0))
+    }
+
+    /// Notes that a member is about to close its session, so that its records get no pause when it releases them.
+    pub fn hand_over(&mut self, member: &str) {
+        for span in self.spans.iter_mut() {
+            if let RecordState::Acquired(lock) = &mut span.state {
+                lock.is_handed_over |= *lock.member == *member;
+            }
+        }
     }
 
     /// Whether any record waits for the end of its pause.

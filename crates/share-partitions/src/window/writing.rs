@@ -241,8 +241,8 @@ impl Window {
             }
             span.persistence = if is_written { Persistence::Written } else { Persistence::Failed };
             span.state = match std::mem::replace(&mut span.state, RecordState::Available) {
-                RecordState::InTransition(_, outcome) if is_written => {
-                    settings.backoff.apply(outcome, span.delivery_count, now)
+                RecordState::InTransition(lock, outcome) if is_written => {
+                    settings.backoff.unlock(&lock, outcome, span.delivery_count, now)
                 }
                 RecordState::InTransition(lock, outcome) => {
                     RecordState::Acquired(Lock { unwritten: Some(outcome), ..lock })

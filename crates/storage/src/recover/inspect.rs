@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use chrono::DateTime;
 use dohle_quorum::{MetadataOrigin, StoredMetadata};
+use serde_json::{Value, json};
 
 use super::{LockedNode, Machine};
 use crate::ownership;
@@ -26,6 +27,26 @@ impl Found {
         let rank = |it: &Self| (it.metadata.position(), it.metadata.origin != MetadataOrigin::BrokerCopy, -it.node_id);
         self.cluster_id == other.cluster_id
             && if own.conflicts_with(others) { own.replaces(others) } else { rank(self) > rank(other) }
+    }
+
+    fn as_json(&self, is_set_aside: bool, is_latest: bool) -> Value {
+        let StoredMetadata { origin, image, epoch, decided_at_ms, .. } = &self.metadata;
+        json!({
+            "path": self.folder.to_string_lossy(),
+            "node_id": self.node_id,
+            "cluster_id": self.cluster_id,
+            "origin": match origin {
+                MetadataOrigin::Log => "log",
+                MetadataOrigin::Snapshot(_) => "snapshot",
+                MetadataOrigin::BrokerCopy => "broker",
+            },
+            "epoch": epoch,
+            "offset": image.metadata_offset(),
+            "changed_at_ms": (*decided_at_ms > 0).then_some(decided_at_ms),
+            "topic_count": image.topic_count(),
+            "is_set_aside": is_set_aside,
+            "is_latest": is_latest,
+        })
     }
 }
 
@@ -79,22 +100,37 @@ impl Findings {
     }
 }
 
-/// Describes each folder, and names the one with the latest metadata.
+/// Describes each folder, and names the one with the latest metadata. `json_out` gets the same as JSON.
 ///
 /// # Errors
 /// If a folder cannot be read, or none has metadata. The others have been described by then.
-pub(super) fn inspect(folders: &[PathBuf], machine: &Machine<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
+pub(super) fn inspect(
+    folders: &[PathBuf],
+    machine: &Machine<'_>,
+    out: &mut dyn Write,
+    json_out: Option<&mut dyn Write>,
+) -> anyhow::Result<()> {
     let mut findings = Findings::default();
-    let mut unread = 0;
+    let mut unread = Vec::new();
     for folder in folders {
         if let Err(error) = ownership::keep(folder, || findings.read(folder, machine, out)) {
             writeln!(out, "{} cannot be read: {error:#}", folder.display())?;
-            unread += 1;
+            unread.push(json!({ "path": folder.to_string_lossy(), "error": format!("{error:#}") }));
         }
     }
     let found = &findings.current;
     let set_aside = findings.latest_set_aside();
     let latest: Vec<_> = found.iter().filter(|it| !found.iter().any(|other| other.supersedes(it))).collect();
+    if let Some(json_out) = json_out {
+        let is_among = |all: &[&Found], it: &Found| all.iter().any(|other| other.folder == it.folder);
+        let current = found.iter().map(|it| it.as_json(false, is_among(&latest, it)));
+        let former = findings.set_aside.iter().map(|it| it.as_json(true, is_among(&set_aside, it)));
+        writeln!(
+            json_out,
+            "{:#}",
+            json!({ "metadata": Value::from_iter(current.chain(former)), "unreadable": unread })
+        )?;
+    }
     writeln!(out)?;
     match latest[..] {
         [] if !set_aside.is_empty() => writeln!(out, "None of these nodes has metadata in use.")?,
@@ -127,8 +163,8 @@ pub(super) fn inspect(folders: &[PathBuf], machine: &Machine<'_>, out: &mut dyn 
             writeln!(out, "  dohle recover rebuild --config FILE --from {}", folder.display())?;
         }
     }
-    if unread > 0 {
-        bail!("{unread} of the folders cannot be read, and may have later metadata");
+    if !unread.is_empty() {
+        bail!("{} of the folders cannot be read, and may have later metadata", unread.len());
     }
     Ok(())
 }

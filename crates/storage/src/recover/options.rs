@@ -27,6 +27,10 @@ pub struct InspectOptions {
     /// Configuration file of a node, instead of its folder; may be repeated
     #[arg(long, short, value_name = "FILE")]
     pub(super) config: Vec<PathBuf>,
+
+    /// Print the result as JSON, and the text to standard error
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 /// The options of a command that changes a node.

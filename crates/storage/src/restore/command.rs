@@ -40,6 +40,11 @@ pub async fn run(
         node.check_empty()?;
     }
     let source = find(options.from.as_deref(), open_bucket).await?;
+    if options.json {
+        let plan = Plan::read(&source, &config.topic_defaults, options.verify, &mut std::io::stderr()).await?;
+        writeln!(out, "{:#}", report::as_json(&plan, config, brokers.len()))?;
+        return plan.check_damage(options.accept_damage);
+    }
     let plan = Plan::read(&source, &config.topic_defaults, options.verify, out).await?;
     writeln!(out, "Cluster {} is in the folder {} of {}.", plan.cluster_id, plan.folder, source.bucket)?;
     report::show(&plan, config, brokers.len(), node.environment.clock.now_ms(), out)?;
@@ -52,9 +57,12 @@ pub async fn run(
     request.check(&plan)?;
     if options.take_over {
         writeln!(out, "After the takeover, cluster {} can never write to the bucket again.", plan.cluster_id)?;
-        if !options.yes {
-            confirm(terminal, "take over")?;
-        }
+    }
+    if options.dry_run {
+        return Ok(writeln!(out, "Nothing was changed.")?);
+    }
+    if options.take_over && !options.yes {
+        confirm(terminal, "take over")?;
     }
     let restored = restore(node, &source, &request, terminal.out).await?;
     if restored.plan.partitions.keys().any(|&(id, index)| restored.plan.end_of(id, index) != plan.end_of(id, index)) {
@@ -111,6 +119,9 @@ async fn run_join(
         let metadata = find(options.from.as_deref(), open_bucket).await?.metadata().await;
         let (.., image) = metadata.context("this broker needs the same rsm.config settings as the first node")?;
         report::unenforced_acls(&image, config).map_or(Ok(()), |warning| writeln!(out, "{warning}"))?;
+    }
+    if options.dry_run {
+        return Ok(writeln!(out, "Node {own} can be prepared for cluster {cluster_id}. Nothing was changed.")?);
     }
     if let Some((_, directory)) = options.offsets_on.filter(|(broker, _)| *broker == own) {
         ensure!(config.roles.broker, "node {own} was named in --brokers, but is no broker");

@@ -45,6 +45,14 @@ pub struct RestoreOptions {
     #[arg(long, short, requires = "mode")]
     pub(super) yes: bool,
 
+    /// Check the mode and show the plan, but change nothing
+    #[arg(long, conflicts_with = "yes")]
+    pub(super) dry_run: bool,
+
+    /// Print what can be restored as JSON
+    #[arg(long, conflicts_with = "mode")]
+    pub(super) json: bool,
+
     /// With --join, the broker and the log directory that get the committed offsets, as the first command has printed
     #[arg(long, value_name = "ID:DIRECTORY", requires = "join", conflicts_with_all = ["rehearse", "take_over"])]
     #[arg(value_parser = directory)]

@@ -10,6 +10,7 @@ use dohle_metadata::joining::is_tiered;
 use dohle_metadata::{Image, TopicImage};
 use dohle_model::PartitionIndex;
 use dohle_model::readable::{rounded_time, size};
+use serde_json::{Value, json};
 
 use super::image::replication_factor;
 use super::{OFFSETS_TOPIC, Plan};
@@ -55,7 +56,7 @@ pub(super) fn show(
         plan.image.acls().iter().count()
     )?;
     let groups: BTreeSet<_> = plan.offsets.values().flat_map(|(_, saved)| saved).map(|it| &it.group_id).collect();
-    match plan.offsets.values().filter(|(_, saved)| !saved.is_empty()).map(|(time, _)| *time).max() {
+    match offsets_taken_at_ms(plan) {
         Some(time) => {
             writeln!(out, "The newest offsets are of {} (groups: {}).", time_and_age(time, now_ms), groups.len())?;
         }
@@ -65,6 +66,39 @@ pub(super) fn show(
     section(out, "Not restored", &losses(plan))?;
     section(out, "In the new cluster", &changes(plan, config, brokers))?;
     section(out, "Missing or damaged", &plan.damage)
+}
+
+/// What [`show`] prints. Scripts read it, so fields keep their names.
+pub(super) fn as_json(plan: &Plan, config: &ServerConfig, brokers: usize) -> Value {
+    let mut partitions = Vec::new();
+    for topic in plan.image.topics().filter_map(|topic| plan.restored_topic(topic.id)) {
+        for index in 0..plan.partition_count(topic) {
+            let survey = plan.partitions.get(&(topic.id, PartitionIndex(index))).cloned().unwrap_or_default();
+            partitions.push(json!({
+                "topic": topic.name.as_str(),
+                "partition": index,
+                "start_offset": survey.offsets.start.0,
+                "end_offset": survey.offsets.end.0,
+                "size_bytes": survey.size_bytes,
+                "newest_record_ms": survey.newest_ms,
+            }));
+        }
+    }
+    json!({
+        "cluster_id": plan.cluster_id,
+        "folder": plan.folder,
+        "metadata_taken_at_ms": plan.metadata.taken_at_ms,
+        "offsets_taken_at_ms": offsets_taken_at_ms(plan),
+        "partitions": partitions,
+        "not_restored": losses(plan),
+        "changes": changes(plan, config, brokers),
+        "damage": plan.damage,
+    })
+}
+
+/// The time of the newest backup of committed offsets.
+fn offsets_taken_at_ms(plan: &Plan) -> Option<i64> {
+    plan.offsets.values().filter(|(_, saved)| !saved.is_empty()).map(|(time, _)| *time).max()
 }
 
 pub(super) fn show_partitions(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {

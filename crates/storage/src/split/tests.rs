@@ -42,11 +42,16 @@ fn run(disk: &SimulatedDisk, command: &str) -> Result<String, String> {
     let result = match command.strip_prefix("split") {
         Some(folder) => {
             let metadata_dir = folder.strip_prefix(' ').map(PathBuf::from);
-            let options =
-                SplitOptions { config: file.into(), metadata_dir, broker_config: None, controller_config: None };
+            let options = SplitOptions {
+                config: file.into(),
+                metadata_dir,
+                broker_config: None,
+                controller_config: None,
+                dry_run: false,
+            };
             split(&files, &config, &options, &mut out)
         }
-        None => merge(&files, &config, Path::new(file), &|_| Ok(()), &mut out),
+        None => merge(&files, &config, &MergeOptions { config: file.into(), dry_run: false }, &|_| Ok(()), &mut out),
     };
     result.map(|()| String::from_utf8(out).unwrap()).map_err(|error| format!("{error:#}"))
 }

@@ -57,7 +57,12 @@ pub(super) async fn set(admin: &Admin, ids: &BTreeSet<i32>, survey: &Survey) -> 
 }
 
 /// Lifts the cordons that a drain sets, each as soon as its broker is up. Cordons of single directories stay.
-pub(super) async fn lift(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) -> Result<(), Failure> {
+pub(super) async fn lift(
+    admin: &Admin,
+    ids: &BTreeSet<i32>,
+    timeout: Duration,
+    is_dry_run: bool,
+) -> Result<(), Failure> {
     let (began, mut left, mut has_said_why) = (Instant::now(), ids.clone(), false);
     loop {
         for id in &left & &admin.list_node_ids().await? {
@@ -65,6 +70,7 @@ pub(super) async fn lift(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) 
                 Some(entry) if entry.source == ConfigSource::StaticBroker => {
                     return Err(Failure::text(format!("Broker {id} has {CORDONED} in its file. Remove it there.")));
                 }
+                Some(_) if is_dry_run => say(format!("Broker {id} would take replicas again. Nothing was changed.")),
                 Some(_) => {
                     write(admin, id, None).await?;
                     say(format!("Broker {id} takes replicas again."));
@@ -76,7 +82,7 @@ pub(super) async fn lift(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) 
         let down = listed(&left, ", ");
         if left.is_empty() {
             return Ok(());
-        } else if began.elapsed() >= timeout {
+        } else if is_dry_run || began.elapsed() >= timeout {
             return Err(Failure::text(format!(
                 "Only a running broker can lift its cordon, and these are not up: {down}."
             )));

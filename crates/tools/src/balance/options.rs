@@ -4,25 +4,27 @@ use clap::{Args, value_parser};
 use dohle_balancer::DEFAULT_TOLERANCE_PERCENT;
 use dohle_client::admin::balance::{DEFAULT_MOVES_MAX, DEFAULT_THROTTLE};
 
+use crate::own_commands::ClusterOptions;
+
 /// The journal has to hold this many moves with the longest names of topics.
 const MOVES_MAX: i64 = 50;
 /// Long enough for a restart.
 const TIMEOUT_SECONDS: u32 = 300;
 
 const REBALANCE_HELP: &str = "\
-Without --execute, the command only shows the plan. Ctrl-C cancels the moves under way and restores the throttles. The same
+Without --yes, the command only shows the plan. Ctrl-C cancels the moves under way and restores the throttles. The same
 command resumes a run that was cancelled or killed, from any machine.
 
 Examples:
   dohle rebalance --bootstrap-server kafka-1:9092
-  dohle rebalance --bootstrap-server kafka-1:9092 --execute --throttle 100MB";
+  dohle rebalance --bootstrap-server kafka-1:9092 --yes --throttle 100MB";
 
 const DRAIN_HELP: &str = "\
-Without --execute, the command only shows the plan. It changes nothing if too few brokers or racks would remain, and with
---execute it succeeds only once the brokers are empty. Ctrl-C cancels the moves under way, and the same command resumes.
+Without --yes, the command only shows the plan. It changes nothing if too few brokers or racks would remain, and with
+--yes it succeeds only once the brokers are empty. Ctrl-C cancels the moves under way, and the same command resumes.
 
 Examples:
-  dohle drain 4 5 --execute       cordon brokers 4 and 5, and move their replicas away
+  dohle drain 4 5 --yes           cordon brokers 4 and 5, and move their replicas away
   dohle drain 4 5 --unregister    after they were shut down: remove them from the cluster
   dohle drain 4 5 --cancel        instead, or when they have come back: let them take replicas again";
 
@@ -38,7 +40,7 @@ pub struct RebalanceOptions {
     pub(super) tolerance: u32,
 
     /// How long moves wait for a broker that goes down
-    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS, requires = "execute", conflicts_with = "cancel")]
+    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS, requires = "yes", conflicts_with = "cancel")]
     pub(super) timeout: u32,
 }
 
@@ -54,10 +56,10 @@ pub struct DrainOptions {
     pub(super) common: Common,
 
     /// Wait until the nodes are down, and remove their votes and registrations; refuses if they hold replicas
-    #[arg(long, conflicts_with_all = ["execute", "cancel", "throttle", "max_moves", "all"], group = "waiting")]
+    #[arg(long, conflicts_with_all = ["yes", "cancel", "throttle", "max_moves", "all"], group = "waiting")]
     pub(super) unregister: bool,
 
-    /// How long --execute waits for a broker that goes down or for moves of others that make no progress, --unregister
+    /// How long --yes waits for a broker that goes down or for moves of others that make no progress, --unregister
     /// for the nodes to go down, and --cancel for them to be up
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_SECONDS, requires = "waiting")]
     pub(super) timeout: u32,
@@ -66,21 +68,24 @@ pub struct DrainOptions {
 // A doc comment would replace the description of the command in its help.
 #[derive(Debug, Args)]
 pub(super) struct Common {
-    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
-    pub(super) bootstrap_server: Option<String>,
-
-    /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, short, value_name = "FILE")]
-    pub(super) command_config: Option<String>,
+    #[command(flatten)]
+    pub(super) cluster: ClusterOptions,
 
     /// Carry the plan out
-    #[arg(long, group = "waiting")]
-    pub(super) execute: bool,
+    #[arg(long, short, visible_alias = "execute", group = "waiting")]
+    pub(super) yes: bool,
+
+    /// Only show what would happen; a plan does that without --yes, too
+    #[arg(long, conflicts_with = "yes")]
+    pub(super) dry_run: bool,
+
+    /// Print the plan as JSON
+    #[arg(long, conflicts_with = "waiting")]
+    pub(super) json: bool,
 
     /// Stop a run, also one that was killed or runs elsewhere, and restore the throttles; for a drain, lift the
     /// cordons, too
-    #[arg(long, conflicts_with_all = ["execute", "throttle", "max_moves", "all"], group = "waiting")]
+    #[arg(long, conflicts_with_all = ["yes", "throttle", "max_moves", "all"], group = "waiting")]
     pub(super) cancel: bool,
 
     /// Bytes per second that each broker may send and receive for the moves, such as 20MB or 1GiB

@@ -14,6 +14,22 @@ use super::{POLL, listed, say};
 use crate::kafka_cluster::is_unsupported;
 use crate::tool::Failure;
 
+/// Says what [`remove`] would do, and fails where that would refuse.
+pub(super) async fn preview(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failure> {
+    let quorum = admin.describe_metadata_quorum().await?;
+    refuse_needed_voters(&quorum, ids)?;
+    refuse_holders(admin, ids).await?;
+    for id in ids {
+        let votes = quorum.voters.iter().any(|voter| voter.replica_id == *id);
+        say(format!(
+            "Once it is down, node {id} would lose {}any registration.",
+            if votes { "its vote and " } else { "" }
+        ));
+    }
+    say("Nothing was changed.");
+    Ok(())
+}
+
 /// Does whatever is left of the removal, so that it can be repeated.
 pub(super) async fn remove(admin: &Admin, ids: &BTreeSet<i32>, timeout: Duration) -> Result<(), Failure> {
     let began = Instant::now();
@@ -82,7 +98,7 @@ async fn refuse_holders(admin: &Admin, ids: &BTreeSet<i32>) -> Result<(), Failur
     if held > 0 {
         let (held, ids) = (counted(held, "replica"), listed(ids, " "));
         return Err(Failure::text(format!(
-            "The brokers still hold {held}. Run `dohle drain {ids} --execute` first. Nothing was changed."
+            "The brokers still hold {held}. Run `dohle drain {ids} --yes` first. Nothing was changed."
         )));
     }
     Ok(())

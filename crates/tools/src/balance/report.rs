@@ -6,7 +6,9 @@ use dohle_balancer::{BrokerState, Goal, Load};
 use dohle_client::Admin;
 use dohle_client::admin::balance::{BalancePlan, PlannedMove};
 use dohle_client::admin::{counted, rounded_time};
+use dohle_model::BrokerId;
 use dohle_model::readable::{size, table};
+use serde_json::{Value, json};
 
 use super::listed;
 use super::options::Common;
@@ -50,16 +52,16 @@ pub(super) async fn show_next_step(admin: &Admin, plan: &BalancePlan, goal: Goal
     if let Some(journal) = journal {
         let command = journal.command();
         let line = format!(
-            "`{command}` runs, or has not cleaned up. --execute takes it over, and `dohle rebalance --cancel` ends it."
+            "`{command}` runs, or has not cleaned up. --yes takes it over, and `dohle rebalance --cancel` ends it."
         );
         return writeln!(io::stdout(), "{line}");
     }
     let line = match goal {
-        _ if !plan.moves.is_empty() => "Nothing was changed. Add --execute to carry the plan out.".to_owned(),
-        Goal::Drain => "The plan moves nothing. --execute cordons the brokers.".to_owned(),
+        _ if !plan.moves.is_empty() => "Nothing was changed. Add --yes to carry the plan out.".to_owned(),
+        Goal::Drain => "The plan moves nothing. --yes cordons the brokers.".to_owned(),
         Goal::Balance { .. } if elections > 0 => {
             format!(
-                "No replica has to move. --execute returns {} to the preferred leader.",
+                "No replica has to move. --yes returns {} to the preferred leader.",
                 counted(elections, "partition")
             )
         }
@@ -75,14 +77,7 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
         vec![["BROKER", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE", "IN/S", "OUT/S"].map(str::to_owned).to_vec()];
     for (id, loads) in &plan.loads {
         let broker = plan.survey.cluster.brokers.iter().find(|broker| broker.id == *id);
-        let state = match broker.map(|broker| broker.state) {
-            Some(BrokerState::Open) => "up",
-            Some(BrokerState::Cordoned) => "cordoned",
-            Some(BrokerState::Draining) if plan.survey.paths.contains_key(&id.0) => "to drain",
-            Some(BrokerState::Draining) if plan.survey.unregistered.contains(&id.0) => "not registered",
-            Some(BrokerState::Draining) => "to drain, not running",
-            Some(BrokerState::Down) | None => "down",
-        };
+        let state = state_of(plan, *id);
         let change = |of: fn(&Load) -> String| match loads.each_ref().map(of) {
             [before, after] if before == after => before,
             [before, after] => format!("{before} -> {after}"),
@@ -100,6 +95,43 @@ fn brokers(plan: &BalancePlan) -> Vec<Vec<String>> {
     }
     rows.iter_mut().for_each(|row| row.truncate(if has_traffic { 8 } else { 6 }));
     rows
+}
+
+fn state_of(plan: &BalancePlan, id: BrokerId) -> &'static str {
+    match plan.survey.cluster.brokers.iter().find(|broker| broker.id == id).map(|broker| broker.state) {
+        Some(BrokerState::Open) => "up",
+        Some(BrokerState::Cordoned) => "cordoned",
+        Some(BrokerState::Draining) if plan.survey.paths.contains_key(&id.0) => "to drain",
+        Some(BrokerState::Draining) if plan.survey.unregistered.contains(&id.0) => "not registered",
+        Some(BrokerState::Draining) => "to drain, not running",
+        Some(BrokerState::Down) | None => "down",
+    }
+}
+
+/// The output of `--json`. Scripts read it, so fields keep their names.
+pub(super) fn as_json(plan: &BalancePlan) -> Value {
+    let load = |it: &Load| json!({ "replicas": it.replicas, "leaders": it.leaders, "size_bytes": it.size_bytes });
+    let brokers = plan.loads.iter().map(|(id, [before, after])| {
+        json!({ "id": id.0, "state": state_of(plan, *id), "before": load(before), "after": load(after) })
+    });
+    let moves = plan.moves.iter().map(|it| {
+        let paths = it.changed_paths.iter().map(|(broker, path)| json!({ "broker": broker, "path": path }));
+        json!({
+            "topic": it.partition.0,
+            "partition": it.partition.1,
+            "from": it.from,
+            "to": it.to,
+            "changed_log_directories": Value::from_iter(paths),
+            "copied_bytes": it.copied_bytes(),
+        })
+    });
+    json!({
+        "brokers": Value::from_iter(brokers),
+        "moves": Value::from_iter(moves),
+        "copied_bytes": plan.copied_bytes(),
+        "preferred_elections": plan.survey.needing_preferred_election.len(),
+        "remarks": plan.remarks,
+    })
 }
 
 fn row(planned: &PlannedMove) -> Vec<String> {

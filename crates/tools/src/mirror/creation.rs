@@ -10,8 +10,9 @@ use dohle_metadata::features::{DOHLE_VERSION, MIRRORS_FROM};
 use tokio::time::timeout;
 
 use super::description::{HIDDEN_TOPICS, show_findings};
-use super::options::Definition;
-use super::{Wait, find, or_unknown, plain, say, settings, tell};
+use super::options::{CheckOptions, CreateOptions};
+use super::{Wait, find, json, or_unknown, plain, preview, say, settings, tell};
+use crate::own_commands::print_json;
 use crate::tool::{Ended, Failure};
 
 /// How long `create` waits for the first topics.
@@ -19,21 +20,31 @@ const CREATION_MAX: Duration = Duration::from_secs(60);
 /// How long the check may hold up another verb.
 const ADVICE_MAX: Duration = Duration::from_secs(20);
 
-pub(super) async fn check(admin: &Admin, definition: &Definition) -> Ended {
+pub(super) async fn check(admin: &Admin, CheckOptions { definition, json }: &CheckOptions) -> Ended {
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
+    if *json {
+        let check = admin.check_mirror(name, &settings, CheckPurpose::Mirroring).await?;
+        let raises_version = change_version(admin, Execution::ValidateOnly).await?;
+        print_json(&json::check(&check, raises_version), &mut std::io::stdout())?;
+        return Ok(if source_if_passed(&check).is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    }
     pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
     raise_version(admin, Execution::ValidateOnly).await?;
     say("Nothing stands in the way.")?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn create(admin: &Admin, definition: &Definition) -> Ended {
+pub(super) async fn create(admin: &Admin, CreateOptions { definition, dry_run }: &CreateOptions) -> Ended {
     let (name, settings) = (&definition.mirror, settings::effective(definition, None)?);
     if find(admin, name).await?.is_some() {
         return Err(Failure::text(format!("The mirror {name} exists already. `dohle mirror alter` changes it.")));
     }
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
+    if *dry_run {
+        raise_version(admin, Execution::ValidateOnly).await?;
+        return preview(format!("The mirror {name} would be created."));
+    }
     raise_version(admin, Execution::Apply).await?;
     admin.create_mirror(name, &source_id, &settings).await?;
     say(format!("Created the mirror {name}."))?;
@@ -78,11 +89,14 @@ pub(super) async fn pass_check(
         say(format!("Selected: {topics} with {partitions}, and {}", counted(check.group_count, "group")))?;
     }
     show_findings(&check.findings)?;
-    let has_error = check.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
-    match check.source_cluster_id.clone() {
-        Some(id) if !has_error => Ok((id, check)),
-        _ => Err(Failure::text("The check has found errors. Nothing was changed.")),
-    }
+    let id =
+        source_if_passed(&check).ok_or_else(|| Failure::text("The check has found errors. Nothing was changed."))?;
+    Ok((id, check))
+}
+
+/// The cluster id of the source, unless the check has found an error.
+fn source_if_passed(check: &MirrorCheck) -> Option<String> {
+    check.source_cluster_id.clone().filter(|_| check.findings.iter().all(|it| it.severity != MirrorSeverity::Error))
 }
 
 /// Runs the check of an existing mirror, and prints its findings to standard error. None of them ends the command.
@@ -98,10 +112,19 @@ pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings)
     tell(format!("warning: `dohle mirror check` cannot tell what stays behind. {reason}"));
 }
 
-/// Brings `dohle.version` to the level of mirrors, unless it is there.
+/// Brings `dohle.version` to the level of mirrors, unless it is there, and says so.
 pub(super) async fn raise_version(admin: &Admin, execution: Execution) -> Result<(), Failure> {
+    if change_version(admin, execution).await? {
+        let verb = if execution == Execution::Apply { "Raised" } else { "The change will raise" };
+        say(format!("{verb} {DOHLE_VERSION} to {MIRRORS_FROM}. That cannot be undone, and shuts out earlier builds."))?;
+    }
+    Ok(())
+}
+
+/// Returns whether `dohle.version` was below the level of mirrors.
+async fn change_version(admin: &Admin, execution: Execution) -> Result<bool, Failure> {
     if admin.describe_features(None).await?.features.get(DOHLE_VERSION).is_some_and(|it| it.finalized >= MIRRORS_FROM) {
-        return Ok(());
+        return Ok(false);
     }
     let levels = [(DOHLE_VERSION.to_owned(), MIRRORS_FROM)];
     only(admin.update_features(&levels, UpgradeType::Upgrade, execution).await).map_err(|error| {
@@ -110,6 +133,5 @@ pub(super) async fn raise_version(admin: &Admin, execution: Execution) -> Result
             error.message()
         )))
     })?;
-    let verb = if execution == Execution::Apply { "Raised" } else { "Creating the mirror will raise" };
-    Ok(say(format!("{verb} {DOHLE_VERSION} to {MIRRORS_FROM}. That cannot be undone, and shuts out earlier builds."))?)
+    Ok(true)
 }

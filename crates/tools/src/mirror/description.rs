@@ -13,14 +13,19 @@ use dohle_seams::live::LiveClock;
 
 use super::options::DescribeOptions;
 use super::{ago, json, named, or_unknown, plain, require_matches, say, tell, unknown_mirror};
+use crate::own_commands::print_json;
 use crate::tool::Ended;
 
 pub(super) const HIDDEN_TOPICS: &str = "note: Topics on which you lack the permission Describe are left out.";
 /// A cell whose value has no meaning after a stop.
 const NONE: &str = "-";
 
-pub(super) async fn list(admin: &Admin) -> Ended {
+pub(super) async fn list(admin: &Admin, is_json: bool) -> Ended {
     let mirrors = admin.describe_mirrors(None).await?;
+    if is_json {
+        print_json(&json::mirrors(&mirrors), &mut io::stdout())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let rows = mirrors.by_name.values().map(|mirror| {
         let is_stopped = mirror.state == Some(MirrorState::Stopped);
         let [records, time, _] = lag_cells(mirror.lag(), !is_stopped);
@@ -52,7 +57,7 @@ pub(super) async fn describe(admin: &Admin, options: &DescribeOptions) -> Ended 
         }
     }
     if options.json {
-        writeln!(io::stdout(), "{:#}", json::mirrors(&mirrors))?;
+        print_json(&json::mirrors(&mirrors), &mut io::stdout())?;
         return Ok(ExitCode::SUCCESS);
     }
     let show = if options.partitions { show_partitions } else { show_topics };
@@ -147,7 +152,7 @@ fn show_problems(mirror: &MirrorDescription) -> io::Result<()> {
         // The remarks of brokers have the same words for their severities. Scripts look for a lost source by "error".
         let is_error = finding.severity() == Severity::Critical || finding.code() == FindingCode::MirrorSourceUnusable;
         let severity = if is_error { "error" } else { finding.severity().name() };
-        say(format!("{severity}: {finding} [{}]", finding.code().name()))?;
+        say(format!("{severity}: {finding:#} [{}]", finding.code().name()))?;
         if let Finding::Mirror(finding) = &finding {
             finding.details().iter().try_for_each(|line| say(format!("  {line}")))?;
         }

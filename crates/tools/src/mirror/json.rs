@@ -1,9 +1,12 @@
-//! The output of `describe --json`. Scripts read it, so fields keep their names.
+//! The output of `--json`. Scripts read it, so fields keep their names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dohle_client::admin::mirrors::{MirrorDescription, MirrorLag, MirroredPartition, MirroredTopic, Mirrors};
+use dohle_client::admin::mirrors::{
+    MirrorCheck, MirrorDescription, MirrorLag, MirrorRemark, MirroredPartition, MirroredTopic, Mirrors, Observation,
+    VerificationProgress,
+};
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 use serde_json::{Value, json};
@@ -18,10 +21,41 @@ pub(super) fn mirrors(mirrors: &Mirrors) -> Value {
     })
 }
 
+pub(super) fn check(check: &MirrorCheck, raises_version: bool) -> Value {
+    let is_known = check.source_cluster_id.is_some();
+    json!({
+        "source_cluster_id": check.source_cluster_id,
+        "source_version": is_known.then_some(&check.source_version),
+        "round_trip_ms": milliseconds(check.round_trip),
+        "topic_count": is_known.then_some(check.topic_count),
+        "partition_count": is_known.then_some(check.partition_count),
+        "group_count": is_known.then_some(check.group_count),
+        "raises_dohle_version": raises_version,
+        "findings": Value::from_iter(check.findings.iter().map(remark)),
+    })
+}
+
+/// `result` is `equal`, `different` or `incomplete`.
+pub(super) fn verification(result: &str, observations: &[Observation], progress: &VerificationProgress) -> Value {
+    let observations = observations
+        .iter()
+        .map(|it| json!({ "kind": super::verification::label(it.kind), "subject": it.subject, "message": it.text }));
+    json!({
+        "result": result,
+        "observations": Value::from_iter(observations),
+        "compared_offsets": progress.compared_offsets,
+        "partitions": progress.partitions,
+        "groups": progress.groups,
+        "equal_bytes": progress.equal_bytes,
+    })
+}
+
+fn remark(it: &MirrorRemark) -> Value {
+    json!({ "severity": it.severity.name(), "topic": it.topic, "group": it.group, "message": it.message })
+}
+
 fn mirror(mirror: &MirrorDescription) -> Value {
-    let findings = mirror.remarks.iter().map(
-        |it| json!({ "severity": it.severity.name(), "topic": it.topic, "group": it.group, "message": it.message }),
-    );
+    let findings = mirror.remarks.iter().map(remark);
     let codes: Vec<_> = mirror.findings(LiveClock.now_ms()).iter().map(|it| it.code().name()).collect();
     let fields = json!({
         "name": mirror.name,

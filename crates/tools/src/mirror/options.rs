@@ -3,6 +3,8 @@
 use clap::{Args, Subcommand, value_parser};
 use dohle_config::NamePatterns;
 
+use crate::own_commands::ClusterOptions;
+
 const HELP: &str = "\
 --bootstrap-server names the cluster that holds the copy, except for read-only and writable. PATTERNS are regular
 expressions for whole names, separated by commas.
@@ -40,8 +42,8 @@ Example:
 
 const RECOVER_HELP: &str = "\
 Examples:
-  dohle mirror recover --mirror main --dry-run                                 show what would be given up
-  dohle mirror recover --mirror main --topics orders --partition 3 --truncate  give it up in one partition";
+  dohle mirror recover --mirror main --dry-run                            show what would be given up
+  dohle mirror recover --mirror main --topics orders --partition 3 --yes  give it up in one partition";
 
 const STOP_HELP: &str = "\
 Stop the producers and consumers at the source first. The command waits until all records and offsets are copied, and
@@ -66,37 +68,36 @@ pub struct MirrorOptions {
     #[command(subcommand)]
     pub(super) verb: Verb,
 
-    /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, global = true, value_name = "HOST:PORT", display_order = 100)]
-    pub(super) bootstrap_server: Option<String>,
-
-    /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, short, global = true, value_name = "FILE", display_order = 100)]
-    pub(super) command_config: Option<String>,
+    #[command(flatten)]
+    pub(super) cluster: ClusterOptions,
 }
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
     /// List what stands in the way of a new or an existing mirror; changes nothing
     #[command(after_help = CREATE_HELP)]
-    Check(Definition),
+    Check(CheckOptions),
     /// Check a source, and begin to copy it
     #[command(after_help = CREATE_HELP)]
-    Create(Definition),
+    Create(CreateOptions),
     /// Change the settings of a mirror
     #[command(after_help = ALTER_HELP)]
     Alter(AlterOptions),
     /// Show one line for each mirror
-    List,
+    List {
+        /// Print the same as describe --json
+        #[arg(long)]
+        json: bool,
+    },
     /// Show the lag of topics, the age of the copied offsets, and failures with their remedies
     Describe(DescribeOptions),
     /// Compare the records and offsets of a mirror with those of its source
     #[command(after_help = VERIFY_HELP)]
     Verify(VerifyOptions),
     /// Interrupt the copying; the topics stay read-only
-    Pause(Selection),
+    Pause(StateOptions),
     /// End a pause, and let failed partitions try again with the records that they have
-    Resume(Selection),
+    Resume(StateOptions),
     /// Let failed partitions give up the records that stand in their way
     #[command(after_help = RECOVER_HELP)]
     Recover(RecoverOptions),
@@ -111,6 +112,10 @@ pub(super) enum Verb {
         /// The name of the mirror
         #[arg(long, value_name = "NAME")]
         mirror: String,
+
+        /// Only show what would happen
+        #[arg(long)]
+        dry_run: bool,
     },
     /// At a source that is Dohle: refuse producers before a cut-over; raises dohle.version to 2 for good
     ReadOnly(SourceTopics),
@@ -147,6 +152,36 @@ pub(super) struct Definition {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct CheckOptions {
+    #[command(flatten)]
+    pub(super) definition: Definition,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CreateOptions {
+    #[command(flatten)]
+    pub(super) definition: Definition,
+
+    /// Only show what would happen
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct StateOptions {
+    #[command(flatten)]
+    pub(super) selection: Selection,
+
+    /// Only show what would happen
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
 pub(super) struct AlterOptions {
     #[command(flatten)]
     pub(super) definition: Definition,
@@ -154,6 +189,10 @@ pub(super) struct AlterOptions {
     /// A setting that returns to its default; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) delete_config: Vec<String>,
+
+    /// Only show what would happen
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -162,8 +201,8 @@ pub(super) struct ReverseOptions {
     pub(super) definition: Definition,
 
     /// Give up what the plan names; without this, a plan with a loss changes nothing
-    #[arg(long)]
-    pub(super) truncate: bool,
+    #[arg(long, short, visible_alias = "truncate")]
+    pub(super) yes: bool,
     /// Only print the plan
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -222,6 +261,10 @@ pub(super) struct VerifyOptions {
     /// How long the mirror may take to catch up with the start of the command
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub(super) timeout: u32,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 #[derive(Debug, Args)]
@@ -234,8 +277,8 @@ pub(super) struct RecoverOptions {
     pub(super) partition: Vec<i32>,
 
     /// Give up what the plan names; without this, nothing is changed
-    #[arg(long)]
-    pub(super) truncate: bool,
+    #[arg(long, short, visible_alias = "truncate")]
+    pub(super) yes: bool,
     /// Only print the plan
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -273,6 +316,10 @@ pub(super) struct SourceTopics {
     /// The topics, such as 'orders,logs-.*'
     #[arg(long, value_name = "PATTERNS", value_parser = patterns)]
     pub(super) topics: NamePatterns,
+
+    /// Only show what would happen
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }
 
 fn patterns(list: &str) -> Result<NamePatterns, String> {

@@ -13,7 +13,7 @@ use super::{report, say, tell};
 use crate::tool::{Ended, Failure};
 
 pub(super) const UNCONFIRMED: &str =
-    "Nothing was changed. Save the records that you need, and add --truncate to give them up.";
+    "Nothing was changed. Save the records that you need, and add --yes to give them up.";
 pub(super) const DRY_RUN: &str = "Nothing was changed, because of --dry-run.";
 
 pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
@@ -33,7 +33,7 @@ pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
         let offsets = show_plan(admin, &recoverable).await?;
         if options.dry_run {
             say(DRY_RUN)?;
-        } else if options.truncate {
+        } else if options.yes {
             status = report(&admin.recover_mirror(&mirror.name, &offsets).await?, "Recovering")?;
         } else {
             return Err(Failure::text(UNCONFIRMED));

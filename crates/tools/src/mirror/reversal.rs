@@ -125,7 +125,7 @@ impl PartitionPlan {
 }
 
 pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
-    let ReverseOptions { definition, truncate, dry_run, follow_retention, keep_grants } = options;
+    let ReverseOptions { definition, yes, dry_run, follow_retention, keep_grants } = options;
     let name = &definition.mirror;
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Reversal).await?;
@@ -163,14 +163,14 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             counted(check.own_grant_count, "ACL")
         )));
     }
-    if has_loss && !truncate {
+    if has_loss && !yes {
         return Err(Failure::text(UNCONFIRMED));
     }
     raise_version(admin, Execution::Apply).await?;
-    let reversal = ReversalOptions { may_truncate: *truncate && is_unplanned, follows_retention: *follow_retention };
+    let reversal = ReversalOptions { may_truncate: *yes && is_unplanned, follows_retention: *follow_retention };
     let results = admin.reverse_mirror(name, &source_id, &settings, topics, reversal).await?;
     let status = report(&results, &format!("These topics now belong to the mirror {name}, and are read-only"))?;
-    if *truncate && !is_unplanned {
+    if *yes && !is_unplanned {
         let reversed = plan.into_iter().filter(|((topic, _), _)| results.get(topic).is_some_and(Result::is_ok));
         carry_out(admin, name, reversed.collect()).await?;
     }

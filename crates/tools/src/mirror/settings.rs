@@ -12,7 +12,7 @@ use dohle_model::TopicName;
 
 use super::creation::advise;
 use super::options::{AlterOptions, Definition};
-use super::{named, plain, require, say, tell};
+use super::{named, plain, preview, require, say, tell};
 use crate::files::repeated;
 use crate::tool::{Ended, Failure, read_properties};
 
@@ -23,7 +23,8 @@ pub(super) fn given(definition: &Definition) -> Result<MirrorSettings, Failure> 
     let Definition { source, topics, groups, mirror_config, config, .. } = definition;
     // The text is not repeated, since it may be a password.
     let pairs: Option<Vec<_>> = config.iter().map(|pair| pair.split_once('=')).collect();
-    let mut pairs = pairs.ok_or_else(|| Failure::text("--config takes NAME=VALUE."))?;
+    let mut pairs =
+        pairs.ok_or_else(|| Failure::text("--config takes NAME=VALUE. Name a file with --mirror-config."))?;
     let shortcuts = [(SERVERS, source), ("topics.include", topics), ("groups.include", groups)];
     pairs.extend(shortcuts.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
     if let Some(name) = repeated(pairs.iter().map(|(name, _)| name.trim())).first() {
@@ -66,7 +67,7 @@ pub(super) fn validate(settings: &MirrorSettings) -> Result<MirrorConfig, Failur
     MirrorConfig::parse(settings).map_err(|error| Failure::text(plain(error)))
 }
 
-pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_config }: &AlterOptions) -> Ended {
+pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_config, dry_run }: &AlterOptions) -> Ended {
     let (name, given) = (&definition.mirror, given(definition)?);
     if given.is_empty() && delete_config.is_empty() {
         return Err(Failure::text("Name a setting to change, as with --config NAME=VALUE or --delete-config NAME."));
@@ -80,6 +81,10 @@ pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_confi
     }
     settings.extend(given.clone());
     validate(&settings)?;
+    if *dry_run {
+        advise(admin, name, &settings).await;
+        return preview(format!("Settings that would change: {}", named(given.keys().chain(delete_config))));
+    }
     let deletions = delete_config.iter().map(|name| (name.clone(), None));
     let changes = given.into_iter().map(|(name, value)| (name, Some(value))).chain(deletions).collect();
     admin.alter_mirror_settings(name, &changes).await?;

@@ -6,20 +6,29 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::Execution;
-use dohle_client::admin::mirrors::{MirrorOperation, TopicSelection};
-use dohle_config::NamePatterns;
+use dohle_client::admin::mirrors::{MirrorOperation, MirrorState, TopicSelection};
 
 use super::creation::raise_version;
-use super::options::Selection;
-use super::{Wait, plain, report, require, require_matches, say, whole};
+use super::options::{SourceTopics, StateOptions};
+use super::{Wait, named, plain, preview, report, require, require_matches, say, whole};
 use crate::tool::{Ended, Failure};
 
 /// How long a broker may take to show a change. One that has died is fenced by then.
 const PROPAGATION_MAX: Duration = Duration::from_secs(30);
 
 /// Pauses or resumes. `done` is the word for the result.
-pub(super) async fn change(admin: &Admin, selection: &Selection, operation: MirrorOperation, done: &str) -> Ended {
-    let topics = selection.requested(&selection.describe(admin).await?.topics);
+pub(super) async fn change(admin: &Admin, options: &StateOptions, operation: MirrorOperation, done: &str) -> Ended {
+    let (selection, selected) = (&options.selection, options.selection.describe(admin).await?.topics);
+    if options.dry_run {
+        let names = selected.iter().filter(|(_, topic)| topic.follows_source()).map(|(name, _)| name);
+        let names = Some(named(names)).filter(|names| !names.is_empty());
+        return preview(format!(
+            "Topics that would be {}: {}",
+            done.to_lowercase(),
+            names.as_deref().unwrap_or("none")
+        ));
+    }
+    let topics = selection.requested(&selected);
     let mut results = admin.change_mirror(&selection.mirror, operation, topics.as_ref()).await?;
     if topics.is_none() {
         say(format!("{done} the mirror {}.", selection.mirror))?;
@@ -28,27 +37,41 @@ pub(super) async fn change(admin: &Admin, selection: &Selection, operation: Mirr
     report(&results, done)
 }
 
-pub(super) async fn delete(admin: &Admin, name: &str) -> Ended {
-    require(admin, name).await?;
+pub(super) async fn delete(admin: &Admin, name: &str, is_dry_run: bool) -> Ended {
+    let mirror = require(admin, name).await?;
+    if is_dry_run {
+        let running = mirror.topics.iter().filter(|(_, topic)| topic.state != Some(MirrorState::Stopped));
+        return match named(running.map(|(name, _)| name)).as_str() {
+            "" => preview(format!("The mirror {name} would be deleted. What it has copied stays.")),
+            names => Err(Failure::text(format!("The mirror cannot be deleted until its topics are stopped: {names}"))),
+        };
+    }
     admin.change_mirror(name, MirrorOperation::Delete, None).await?;
     say(format!("Deleted the mirror {name}. What it has copied stays."))?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) async fn make_read_only(admin: &Admin, patterns: &NamePatterns) -> Ended {
+pub(super) async fn make_read_only(admin: &Admin, SourceTopics { topics: patterns, dry_run }: &SourceTopics) -> Ended {
     // On Apache Kafka, this fails with a better explanation than the unknown feature would.
     admin.describe_mirrors(None).await?;
     let mut topics = admin.list_topics().await?;
     topics.retain(|name, topic| !topic.is_internal && patterns.matches(name));
     require_matches(patterns, topics.keys(), "topic")?;
+    if *dry_run {
+        raise_version(admin, Execution::ValidateOnly).await?;
+        return preview(format!("Topics that would be read-only: {}", named(topics.keys())));
+    }
     raise_version(admin, Execution::Apply).await?;
     change_access(admin, MirrorOperation::MakeReadOnly, &whole(topics.keys())).await
 }
 
-pub(super) async fn make_writable(admin: &Admin, patterns: &NamePatterns) -> Ended {
+pub(super) async fn make_writable(admin: &Admin, SourceTopics { topics: patterns, dry_run }: &SourceTopics) -> Ended {
     let mut topics = admin.describe_mirrors(None).await?.read_only_topics;
     topics.retain(|name| patterns.matches(name));
     require_matches(patterns, topics.iter(), "topic that was made read-only")?;
+    if *dry_run {
+        return preview(format!("Topics that would be writable: {}", named(&topics)));
+    }
     change_access(admin, MirrorOperation::MakeWritable, &whole(&topics)).await
 }
 

@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use dohle_client::Admin;
 use dohle_client::admin::counted;
 use dohle_client::admin::mirrors::{
     MirrorDescription, Observation, ObservationKind, Verification, VerificationProgress, VerificationScope,
     VerificationStep,
 };
+use dohle_client::{Admin, Properties};
 use dohle_config::MirrorConfig;
 use dohle_model::readable::size;
 use tokio::time::timeout;
@@ -18,16 +18,17 @@ use tokio::time::timeout;
 use super::creation::advise;
 use super::options::VerifyOptions;
 use super::settings::{self, SERVERS};
-use super::{CLIENT_ID, REPORT_EVERY, plain, say, tell};
-use crate::tool::{Ended, Failure, optional_properties, prepare};
+use super::{CLIENT_ID, REPORT_EVERY, json, plain, say, tell};
+use crate::own_commands::{ClusterOptions, print_json};
+use crate::tool::{Ended, Failure, optional_properties};
 
 /// The exit status if no difference was found, but something was not compared.
 const INCOMPLETE: u8 = 3;
 
-pub(super) async fn verify(admin: &Admin, options: &VerifyOptions) -> Ended {
+pub(super) async fn verify(admin: &Admin, options: &VerifyOptions, cluster: &ClusterOptions) -> Ended {
     let mirror = &options.selection.describe(admin).await?;
     let config = &settings::validate(&settings::stored(mirror)?)?;
-    let source = connect(options, mirror, config)?;
+    let source = cluster.connect_with(&source_properties(options, mirror, config)?, CLIENT_ID).await?;
     advise(admin, &mirror.name, &mirror.settings).await;
     let includes_topic = &|topic: &str| options.selection.includes(topic);
     let scope =
@@ -41,9 +42,10 @@ pub(super) async fn verify(admin: &Admin, options: &VerifyOptions) -> Ended {
         }
     };
     let (observations, progress) = (verification.observations(), verification.progress());
-    observations.iter().try_for_each(show_observation)?;
+    if !options.json {
+        observations.iter().try_for_each(show_observation)?;
+    }
     result.map_err(|error| Failure::text(plain(format!("The comparison has not finished. {}", error.message()))))?;
-    show_amounts(&progress)?;
     let (verdict, status) = match observations.iter().map(|it| it.kind).max() {
         Some(ObservationKind::Difference) => ("The mirror differs from its source.", 1),
         Some(ObservationKind::Omission) => ("No difference was found, but the comparison is incomplete.", INCOMPLETE),
@@ -51,12 +53,26 @@ pub(super) async fn verify(admin: &Admin, options: &VerifyOptions) -> Ended {
         Some(ObservationKind::Note) => ("Apart from the notes, the mirror equals its source.", 0),
         None => ("The mirror equals its source.", 0),
     };
-    say(verdict)?;
+    if options.json {
+        let result = match status {
+            0 => "equal",
+            INCOMPLETE => "incomplete",
+            _ => "different",
+        };
+        print_json(&json::verification(result, &observations, &progress), &mut io::stdout())?;
+    } else {
+        show_amounts(&progress)?;
+        say(verdict)?;
+    }
     Ok(ExitCode::from(status))
 }
 
 /// Takes only the address from the mirror. Its references would let a server read the files of this machine.
-fn connect(options: &VerifyOptions, mirror: &MirrorDescription, config: &MirrorConfig) -> Result<Admin, Failure> {
+fn source_properties(
+    options: &VerifyOptions,
+    mirror: &MirrorDescription,
+    config: &MirrorConfig,
+) -> Result<Properties, Failure> {
     let is_secured = config.security.has_tls || config.security.has_login;
     if is_secured && options.source.is_none() && options.source_config.is_none() {
         return Err(Failure::text("The source needs TLS or a login. Name the file of a client with --source-config."));
@@ -66,7 +82,7 @@ fn connect(options: &VerifyOptions, mirror: &MirrorDescription, config: &MirrorC
         Some(servers) => properties.set(SERVERS, servers),
         None => properties.set_default(SERVERS, mirror.source_address().unwrap_or_default()),
     }
-    prepare(&properties, CLIENT_ID).map(Admin::new)
+    Ok(properties)
 }
 
 fn activity(progress: &VerificationProgress) -> String {
@@ -80,13 +96,16 @@ fn activity(progress: &VerificationProgress) -> String {
     }
 }
 
-fn show_observation(Observation { kind, subject, text }: &Observation) -> io::Result<()> {
-    let label = match kind {
+pub(super) fn label(kind: ObservationKind) -> &'static str {
+    match kind {
         ObservationKind::Note => "note",
         ObservationKind::Omission => "incomplete",
         ObservationKind::Difference => "difference",
-    };
-    say(format!("{label}: {subject}: {text}"))
+    }
+}
+
+fn show_observation(Observation { kind, subject, text }: &Observation) -> io::Result<()> {
+    say(format!("{}: {subject}: {text}", label(*kind)))
 }
 
 fn show_amounts(progress: &VerificationProgress) -> io::Result<()> {

@@ -7,7 +7,8 @@
 set -euo pipefail
 
 installed=/etc/dohle/cluster
-echo "$CLIENT_PROPERTIES" >/tmp/client.properties
+# With this property, the commands wait for a node that is restarting.
+printf '%s\n' default.api.timeout.ms=60000 "$CLIENT_PROPERTIES" >/tmp/client.properties
 
 tool() { dohle "$@" --bootstrap-server "$SERVER" --command-config /tmp/client.properties; }
 quorum() { dohle kafka-metadata-quorum --bootstrap-server "$SERVER" --command-config /tmp/client.properties describe "$@"; }
@@ -51,7 +52,7 @@ check_majority() {
 
 # Asks the cluster only if nodes leave, so that an upgrade can repair a cluster that is down.
 drain() {
-    local id pod roles now leaving=() loses_controllers=false knows_cluster=false
+    local id pod roles now known leaving=() loses_controllers=false knows_cluster=false
     if [ ! -e $installed/members ]; then
         echo "Nothing is installed yet."
         return
@@ -70,6 +71,11 @@ drain() {
     done <$installed/members
     ! $loses_controllers || check_majority
     $knows_cluster || refuse "The new controllers $FOUNDERS would found a second cluster. Give their pools a higher idOffset."
+    if [ ${#leaving[@]} -gt 0 ]; then
+        # A pod that has never started is unknown to the cluster, and `dohle drain` refuses its id.
+        known=$(registered && occupied) || refuse "Brokers can leave only while the cluster answers."
+        mapfile -t leaving < <(printf '%s\n' "${leaving[@]}" | grep -Fx "$(cut -d ' ' -f 1 <<<"$known")")
+    fi
     if [ ${#leaving[@]} -eq 0 ]; then
         echo "No broker leaves."
         return

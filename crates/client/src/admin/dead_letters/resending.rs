@@ -4,6 +4,8 @@
 //! has a producer id of its own, which the [journal](super::journal) knows before the batch leaves. Whoever finds an
 //! announcement without an end looks for that id in the partition, and otherwise sends the batch with the same id. If
 //! the first one was still on its way, the leader recognizes the duplicate.
+//!
+//! Workers acquire whole batches, so only records that came in one batch return in one.
 
 use std::collections::BTreeSet;
 
@@ -18,16 +20,15 @@ use dohle_seams::live::LiveClock;
 use super::journal::{Announcement, Entry, LetterId, id_of};
 use super::letter::{checksum, is_same_record};
 use super::topic_log::TopicLog;
-use super::warnings::JOURNAL_SETTINGS;
 use super::{DeadLetter, DeadLetters, LetterContent, LetterState, RecordName};
-use crate::admin::{Execution, NewTopic, counted, only};
+use crate::admin::{Execution, counted, only};
 use crate::cluster::{Cluster, Route};
 use crate::errors::ClientError;
 use crate::fetcher::TopicReader;
 use crate::leaders::unanswered;
 use crate::producer::{ProduceError, produce_batch};
 
-/// Workers acquire whole batches, and these records have failed before.
+/// These records have failed before.
 const BATCH_RECORDS_MAX: usize = 100;
 /// A batch takes no further record from this size on.
 const BATCH_BYTES: usize = 256 << 10;
@@ -78,6 +79,8 @@ struct Outgoing {
     letter: DeadLetter,
     record: Record,
     is_copy: bool,
+    /// The base offset and the codec of the batch in which it came. `None` for the copy in its letter.
+    original: Option<(i64, Compression)>,
 }
 
 /// One call of [`DeadLetters::resend`].
@@ -138,7 +141,7 @@ impl DeadLetters {
     /// Announces and sends a batch with the first of `letters`, and with further ones of its partition.
     async fn begin(&mut self, letters: &[DeadLetter], progress: &mut Progress<'_>) -> Result<(), ClientError> {
         let RecordName { topic, partition, .. } = letters[0].record.clone();
-        let (mut batch, mut size_bytes) = (Vec::new(), 0);
+        let (mut batch, mut size_bytes) = (Vec::<Outgoing>::new(), 0);
         for letter in letters {
             let is_full = batch.len() >= progress.records_max || size_bytes >= BATCH_BYTES;
             if is_full || letter.record.topic != topic || letter.record.partition != partition {
@@ -148,6 +151,9 @@ impl DeadLetters {
                 && !progress.is_counted(letter)
                 && let Some(outgoing) = self.load(letter, progress).await?
             {
+                if batch.first().is_some_and(|first| first.original.is_none() || first.original != outgoing.original) {
+                    break;
+                }
                 let Record { key, value, headers, .. } = &outgoing.record;
                 let parts = [key, value].into_iter().chain(headers.iter().map(|(_, value)| value));
                 size_bytes += parts.flatten().map(Bytes::len).sum::<usize>();
@@ -244,8 +250,13 @@ impl DeadLetters {
                 return Ok(None);
             }
         };
+        let original = match self.source_of(&letter.record).await?.filter(|_| !is_copy) {
+            Some(source) => source.header_at(letter.record.partition, letter.record.offset).await?,
+            None => None,
+        };
+        let original = original.map(|header| (header.base_offset, header.compression().unwrap_or(Compression::None)));
         let letter = DeadLetter { checksum: checksum(&record), ..letter.clone() };
-        Ok(Some(Outgoing { letter, record: detached(record), is_copy }))
+        Ok(Some(Outgoing { letter, record: detached(record), is_copy, original }))
     }
 
     /// Sends an announced batch, and notes its end.
@@ -258,10 +269,13 @@ impl DeadLetters {
         let Announcement { producer_id, ref topic, partition, .. } = *announcement;
         let append =
             |compression| append(&self.admin.cluster, topic, partition, encode(producer_id, batch, compression));
-        let mut result = if batch.is_empty() { Ok(()) } else { append(Compression::None).await };
-        if batch.len() == 1 && result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::MessageTooLarge)) {
-            // Its producer may have compressed it.
-            result = append(Compression::Gzip).await;
+        let codec = batch.first().and_then(|first| first.original).map_or(Compression::None, |(_, codec)| codec);
+        let mut result = if batch.is_empty() { Ok(()) } else { append(codec).await };
+        // Its producer may have compressed it better, and a copy does not tell how.
+        for stronger in [Compression::Gzip, Compression::Zstd].into_iter().filter(|stronger| *stronger != codec) {
+            if batch.len() == 1 && result.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::MessageTooLarge)) {
+                result = append(stronger).await;
+            }
         }
         let sent = match result {
             Ok(()) => batch,
@@ -300,8 +314,7 @@ impl DeadLetters {
     async fn add_to_journal(&mut self, entry: Entry) -> Result<(), ClientError> {
         let (cluster, topic) = (self.admin.cluster.operation("createTopics"), self.journal_topic());
         if self.journal_log.is_none() {
-            let configs = JOURNAL_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-            let new = NewTopic { name: topic.clone(), partitions: Some(1), configs, ..NewTopic::default() };
+            let new = self.new_journal_topic().await?;
             match only(self.admin.create_topics(&[new], Execution::Apply).await) {
                 Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(error),
                 _ => {}

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::record_batch::{Record, crc_is_right, records_within};
+use dohle_protocol::record_batch::{BatchHeader, Record, crc_is_right, records_within};
 
 use crate::admin::only;
 use crate::cluster::Cluster;
@@ -123,6 +123,12 @@ impl TopicLog {
         };
         let (_, records) = self.unpacked.insert((place, records));
         Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|at| records[at].clone()))
+    }
+
+    /// The header of the batch with an offset, or of the next one.
+    pub(super) async fn header_at(&mut self, partition: i32, offset: i64) -> Result<Option<BatchHeader>, ClientError> {
+        let found = self.next_batch(partition, &mut (offset..offset.saturating_add(1))).await?;
+        Ok(found.map(|(_, batch)| batch.header))
     }
 
     /// Whether the record at an offset belongs to a transaction that was aborted, or is not known to be committed.

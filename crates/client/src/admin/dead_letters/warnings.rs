@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 
 use dohle_protocol::ErrorCode;
 
+use super::journal_topic::JOURNAL_SETTINGS;
 use super::{DeadLetter, DeadLetters, RecordName};
 use crate::admin::{ConfigResourceType, DescribeConfigsOptions, counted, only};
 use crate::errors::ClientError;
-
-/// The settings of the journal's topic. The state of a letter is unknown once it has outlasted its entry.
-pub(super) const JOURNAL_SETTINGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
 impl DeadLetters {
     /// Sentences on the harm that sending the records of `letters` may do, and on what could not be checked.
@@ -27,6 +24,7 @@ impl DeadLetters {
         note("any record belongs to an aborted transaction", self.warn_of_transactions(letters).await);
         if self.journal_log.is_some() {
             note(&format!("the topic {} keeps its records", self.journal_topic()), self.warn_of_journal().await);
+            note(&format!("the topic {} has enough replicas", self.journal_topic()), self.warn_of_replicas().await);
         }
         warnings
     }
@@ -35,6 +33,17 @@ impl DeadLetters {
         let options = DescribeConfigsOptions { names: Some(vec![name.to_owned()]), include_synonyms: false };
         let entries = only(self.admin.describe_configs(&[ConfigResourceType::Topic.named(topic)], &options).await)?;
         Ok(entries.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value).unwrap_or_default())
+    }
+
+    async fn warn_of_replicas(&self) -> Result<Option<String>, ClientError> {
+        let (journal, letters) = (self.journal_topic(), self.log.topic());
+        let has_fewer = self.replication_factor(&journal).await? < self.replication_factor(letters).await?;
+        Ok(has_fewer.then(|| {
+            format!(
+                "The topic {journal} has fewer replicas than {letters}, so a lost disk can cause records to be sent \
+                 twice. Add replicas with kafka-reassign-partitions."
+            )
+        }))
     }
 
     async fn warn_of_compaction(&self, topic: &str) -> Result<Option<String>, ClientError> {

@@ -5,13 +5,13 @@ use std::fmt;
 use std::time::Duration;
 
 use dohle_balancer::Racks;
-use dohle_model::{BrokerId, TopicName};
+use dohle_model::{BrokerId, TopicName, Uuid};
 use dohle_seams::reserve_bytes;
 
 use super::{AffectedPartitions, Finding, NAMED_MAX};
 use crate::admin::{
-    BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HiddenPart, Liveness, LogDirDescription, PartitionHealth,
-    QuorumInfo,
+    BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HiddenPart, Liveness, LogDirDescription,
+    PartitionHealth, QuorumInfo,
 };
 use crate::cluster::Node;
 
@@ -131,6 +131,11 @@ impl ClusterHealth {
         findings.extend(liveness.finding_of_quorum());
         let controllers = self.quorum.iter().flatten().flat_map(QuorumInfo::controllers);
         findings.extend(controllers.filter(ControllerState::is_silent).map(Finding::ControllerSilent));
+        findings.extend(self.controllers_without_vote());
+        let is_down = |id: &i32| liveness.condition(*id) == BrokerCondition::Down;
+        let stalled =
+            self.affected(|it| liveness.lacks_controller() && it.leader.is_some() && it.isr.iter().any(is_down));
+        findings.extend(stalled.map(Finding::AcksAllStalled));
         findings.extend(self.affected(|it| it.leader.is_none()).map(Finding::NoLeader));
         findings.extend(self.affected(PartitionHealth::is_under_min_isr).map(Finding::UnderMinIsr));
         findings.extend(self.affected(PartitionHealth::is_under_replicated).map(Finding::UnderReplicated));
@@ -148,9 +153,11 @@ impl ClusterHealth {
             findings.push(Finding::TransactionsUnknown { broker: *broker, reason: error.message() });
         }
         findings.extend(self.findings_in_groups());
-        let up = self.brokers.iter().filter(|it| liveness.condition(it.node.id) != BrokerCondition::Down).count();
-        let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > up);
-        findings.extend(unmet.map(|requirement| Finding::TooFewBrokers { requirement: requirement.clone(), up }));
+        findings.extend(self.applications.iter().cloned());
+        // The controller also places replicas on brokers that are fenced.
+        let registered = self.brokers.len();
+        let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > registered);
+        findings.extend(unmet.map(|it| Finding::TooFewBrokers { requirement: it.clone(), registered }));
         let mirrors = self.mirrors.by_name.values();
         findings.extend(mirrors.flat_map(|mirror| mirror.findings(self.examined_at_ms)));
         findings
@@ -181,6 +188,27 @@ impl ClusterHealth {
             && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
     }
 
+    /// The controllers that run without a vote, if one failure would stop the quorum and their votes would cure that.
+    fn controllers_without_vote(&self) -> Option<Finding> {
+        const VOTERS_MIN: usize = 3;
+        let quorum = self.quorum.as_ref()?.as_ref().ok()?;
+        let leader = quorum.leader().filter(|it| it.replica_directory_id != Uuid::default())?;
+        let is_controller = |id: i32| match self.brokers.iter().find(|broker| broker.node.id == id) {
+            Some(broker) => broker.state.as_ref().is_ok_and(|state| state.is_combined),
+            None => true,
+        };
+        let running = quorum.observers.iter().filter(|it| {
+            let silence_ms = leader.last_fetch_timestamp.saturating_sub(it.last_fetch_timestamp);
+            Duration::from_millis(u64::try_from(silence_ms).unwrap_or(0)) <= SILENT_MAX
+        });
+        let has_vote = |id: i32| quorum.voters.iter().any(|voter| voter.replica_id == id);
+        let ids: BTreeSet<_> =
+            running.map(|it| it.replica_id).filter(|id| is_controller(*id) && !has_vote(*id)).collect();
+        let voters = quorum.voters.len();
+        (voters < VOTERS_MIN && voters + ids.len() >= VOTERS_MIN)
+            .then(|| Finding::ControllersWithoutVote { controllers: Vec::from_iter(ids), voters })
+    }
+
     fn unreplicated_internal_topics(&self) -> Option<Finding> {
         if self.brokers.len() < 3 {
             return None;
@@ -199,10 +227,13 @@ impl ClusterHealth {
                 let reason = health.dead_letter_topic_problem.clone();
                 findings.push(Finding::WrongDeadLetterTopic { group: group.clone(), reason });
             }
-            if !health.blocking_records.is_empty() {
-                let records = health.blocking_records.iter();
-                let records = records.map(|it| ((it.topic_name.clone(), it.partition_index), it.offset)).collect();
-                findings.push(Finding::ShareGroupBlocked { group: group.clone(), records });
+            let mut by_cause = BTreeMap::<_, Vec<_>>::new();
+            for it in &health.blocking_records {
+                let records = by_cause.entry(BlockingCause::from_code(it.cause)).or_default();
+                records.push(((it.topic_name.clone(), it.partition_index), it.offset));
+            }
+            for (cause, records) in by_cause {
+                findings.push(Finding::ShareGroupBlocked { group: group.clone(), cause, records });
             }
         }
         findings

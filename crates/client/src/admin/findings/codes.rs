@@ -80,11 +80,14 @@ finding_codes! {
     DiskAlmostFull = "disk-almost-full", Critical, FailsAndWaits;
     NoActiveController = "no-active-controller", Critical, FailsAndWaits;
     ControllerSilent = "controller-silent", Warning, FailsAndWaits;
+    ControllersWithoutVote = "controllers-without-vote", Warning, Fails;
+    AcksAllStalled = "acks-all-stalled", Critical, FailsAndWaits;
     NoLeader = "no-leader", Critical, FailsAndWaits;
     UnderMinIsr = "under-min-isr", Critical, FailsAndWaits;
     UnderReplicated = "under-replicated", Warning, FailsAndWaits;
     RecordsLost = "records-lost", Critical, Fails;
     ReplicaDamaged = "replica-damaged", Warning, Fails;
+    ReplicaOffline = "replica-offline", Warning, Fails;
     ClockAhead = "clock-ahead", Warning, Fails;
     ClockBehind = "clock-behind", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
@@ -113,6 +116,8 @@ finding_codes! {
     RacksBadlyUsed = "racks-badly-used", Note, None;
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
+    RecordsSetAside = "records-set-aside", Note, None;
+    StrayTopics = "stray-topics", Note, None;
     DeadLetterTopicWrong = "dead-letter-topic-wrong", Note, None;
     ShareGroupBlocked = "share-group-blocked", Note, None;
     ShareGroupsUnknown = "share-groups-unknown", Note, None;
@@ -121,6 +126,14 @@ finding_codes! {
     GroupBeyondEnd = "group-beyond-end", Note, None;
     GroupWithoutOffset = "group-without-offset", Note, None;
     GroupLagUnknown = "group-lag-unknown", Note, None;
+    GroupMemberSlow = "group-member-slow", Note, None;
+    GroupDisrupted = "group-disrupted", Note, None;
+    TransactionLongOpen = "transaction-long-open", Note, None;
+    RecordsRefused = "records-refused", Note, None;
+    ClientsThrottled = "clients-throttled", Note, None;
+    ClientsDenied = "clients-denied", Note, None;
+    LoginsFailed = "logins-failed", Note, None;
+    ApplicationsUnknown = "applications-unknown", Note, None;
 }
 
 impl FindingCode {
@@ -159,5 +172,13 @@ mod tests {
             assert!(manual.contains(&row), "docs/findings.md lacks {row}");
         }
         assert_eq!(manual.matches("\n| `").count(), FindingCode::ALL.len());
+    }
+
+    #[test]
+    fn troubleshooting_has_an_entry_for_each_code() {
+        let manual = include_str!("../../../../../docs/troubleshooting.md");
+        for code in FindingCode::ALL {
+            assert!(manual.contains(&format!("\n| `{}` | ", code.name())), "docs/troubleshooting.md lacks {code:?}");
+        }
     }
 }

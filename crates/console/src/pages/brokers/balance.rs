@@ -139,7 +139,7 @@ pub(super) async fn plan(request: &Request) -> Result<Markup, PageError> {
     let plan = request.search_runtime()?.spawn(async move { BalancePlan::new(survey, goal) }).await;
     let plan = plan.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     let mut command = request.command(if drained.is_some() { "drain" } else { "rebalance" });
-    command.extend(drained.map(|id| id.to_string()).into_iter().chain(["--execute".to_owned()]));
+    command.extend(drained.map(|id| id.to_string()).into_iter().chain(["--yes".to_owned()]));
     Ok(html! {
         @if let Some(id) = drained {
             p { "This is the plan that drains broker " (id) ". " a href=(request.path().with("view", "balance")) { "Show the plan for all brokers" } }

@@ -285,7 +285,7 @@ fn command(group: &Group<'_>) -> Vec<String> {
 
 fn resend_command(group: &Group<'_>, names: &[RecordName]) -> Vec<String> {
     let mut words = command(group);
-    words.extend(["--resend", "--execute"].map(str::to_owned));
+    words.extend(["--resend", "--yes"].map(str::to_owned));
     // The name of a topic may begin with a hyphen.
     words.extend(names.iter().any(|name| name.topic.starts_with('-')).then(|| "--".to_owned()));
     words.extend(names.iter().map(ToString::to_string));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    Lag, LagDetail, LagFinding, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only,
+    BlockingCause, Lag, LagDetail, LagFinding, MemberDescription, PartitionProgress, Rebalance, ShareDeliveries, only,
 };
 use futures_util::future::join4;
 use maud::{Markup, Render as _, html};
@@ -149,14 +149,19 @@ fn headline(finding: LagFinding) -> Markup {
 }
 
 fn delivery_findings(group: &Group<'_>, deliveries: &ShareDeliveries) -> Markup {
-    let records = deliveries.blocking_records.iter().map(|((topic, index), offset)| {
-        html! { (ui::name(topic)) "-" (index) " at " (offset_link(group, topic, *index, *offset)) }
-    });
+    let mut blocking = BTreeMap::<_, Vec<_>>::new();
+    for ((topic, index), offset, cause) in &deliveries.blocking_records {
+        let record = html! { (ui::name(topic)) "-" (index) " at " (offset_link(group, topic, *index, *offset)) };
+        blocking.entry(*cause).or_default().push(record);
+    }
     html! {
-        @if !deliveries.blocking_records.is_empty() {
-            (ui::notice(Tone::Warning, "Unfinished records hold up their partitions", html! {
-                "No later record is delivered until a member acknowledges these: " (ui::list(records)) "."
-            }))
+        @for (cause, records) in &blocking {
+            @let headline = match cause {
+                BlockingCause::Record => "Unfinished records hold up their partitions",
+                BlockingCause::DeadLetters => "Unwritten dead letters hold up their partitions",
+                BlockingCause::Pauses => "Too many paused records hold up their partitions",
+            };
+            (ui::notice(Tone::Warning, headline, html! { "No new record is delivered in " (ui::list(records)) ". " (cause.remedy()) }))
         }
         @if let Some(reason) = &deliveries.dead_letter_topic_problem {
             (ui::notice(Tone::Warning, "The dead-letter topic is wrong", html! { "Correct this before a record fails: " (reason) "." }))

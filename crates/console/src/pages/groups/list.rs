@@ -76,6 +76,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         }
         ui::refreshing("groups", table)
     };
+    let body = html! { (body) (crate::pages::visibility::note(&request, "groups and topics").await) };
     Ok(Page::new(Section::Groups, "Groups", body).into())
 }
 
@@ -262,10 +263,7 @@ impl<'a> Selection<'a> {
                 "kafka-console-share-consumer",
                 "A share group works through a topic like a queue. It appears when its first member joins.",
             ),
-            _ => (
-                "kafka-console-consumer",
-                "A group appears when a consumer joins it. You see those that you may describe.",
-            ),
+            _ => ("kafka-console-consumer", "A group appears when a consumer joins it."),
         };
         let mut words = self.request.command(tool);
         words.extend(["--topic", "TOPIC", "--group", "my-group"].map(str::to_owned));

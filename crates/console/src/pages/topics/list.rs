@@ -168,10 +168,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         .complete_if(is_complete);
     let create = changes::button(&request, Emphasis::Primary, "Create topic", &request.url(&["create-topic"]));
     let table = match view {
-        View::Ordinary => table.empty(
-            "No topics yet",
-            "Create one, or let a producer do it. With ACLs, you see only the topics that you may describe.",
-        ),
+        View::Ordinary => table.empty("No topics yet", "Create one, or let a producer do it."),
         View::Internal => {
             table.empty("No internal topics yet", "The first consumer group or transaction creates them.")
         }
@@ -194,6 +191,7 @@ pub(super) async fn show(request: Request) -> PageResult {
         return Ok(table.into());
     }
     let body = if is_small { ui::refreshing("topics", table) } else { ui::later(url.with(DETAILS, ""), table) };
+    let body = html! { (body) (crate::pages::visibility::note(&request, "topics").await) };
     Ok(Page::new(Section::Topics, "Topics", body).action(create).into())
 }
 

@@ -1,34 +1,60 @@
-//! What the commands of `dohle recover` share that talk to a running cluster.
+//! What Dohle's own commands share that talk to a running cluster. `docs/commands.md` describes their style.
 
-use std::io::{BufRead, Write};
+use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
 
 use clap::Args;
-use dohle_client::{Admin, ClientError};
+use dohle_client::{Admin, ClientError, Properties};
+use serde_json::Value;
 
 use crate::tool::{Ended, Failure, Output, end, optional_properties, prepare};
 
-/// How to reach the cluster.
+// A doc comment would replace the description of the command in its help.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterOptions {
     /// Address of a broker, or of several, separated by commas [default: that of the client's file, or localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT")]
+    #[arg(long, short, global = true, value_name = "HOST:PORT", display_order = 100)]
     bootstrap_server: Option<String>,
 
     /// File with properties of a Java client, for clusters with TLS or SASL
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, short, global = true, value_name = "FILE", display_order = 100)]
     command_config: Option<String>,
+
+    /// Wait a minute for a cluster that is starting, or the default.api.timeout.ms of the client's file
+    #[arg(long, global = true, display_order = 100)]
+    wait: bool,
 }
 
 impl ClusterOptions {
-    pub(crate) fn admin(&self) -> Result<Admin, Failure> {
+    pub(crate) async fn connect(&self, client_id: &str) -> Result<Admin, Failure> {
         let mut properties = optional_properties(self.command_config.as_deref())?;
         match &self.bootstrap_server {
             Some(servers) => properties.set("bootstrap.servers", servers),
             None => properties.set_default("bootstrap.servers", "localhost:9092"),
         }
-        Ok(Admin::new(prepare(&properties, "dohle-recover")?))
+        self.connect_with(&properties, client_id).await
     }
+
+    /// Fails at once if no address answers, unless the options or the properties say to wait. Once the command is at
+    /// work, its requests are retried in any case.
+    pub(crate) async fn connect_with(&self, properties: &Properties, client_id: &str) -> Result<Admin, Failure> {
+        let cluster = prepare(properties, client_id)?;
+        if !self.wait && properties.get("default.api.timeout.ms").is_none() {
+            cluster.reach().await.map_err(|error| match error {
+                ClientError::Disconnected(text) => Failure::text(format!(
+                    "No broker answers: {}. Check the address, or add --wait if the cluster is starting.",
+                    text.trim_end_matches('.')
+                )),
+                other => other.into(),
+            })?;
+        }
+        Ok(Admin::new(cluster))
+    }
+}
+
+/// Prints the result of `--json`.
+pub(crate) fn print_json(value: &Value, out: &mut dyn Write) -> io::Result<()> {
+    writeln!(out, "{value:#}")
 }
 
 /// Reports a failure, and returns the exit status. `rights` are those that the command needs.
@@ -43,7 +69,7 @@ pub(crate) fn finish(ended: Ended, rights: &str) -> ExitCode {
         Failure::Client(error) => Failure::text(error.message()),
         other => other,
     });
-    end(ended, &mut Output { out: &mut std::io::stdout(), err: &mut std::io::stderr() })
+    end(ended, &mut Output { out: &mut io::stdout(), err: &mut io::stderr() })
 }
 
 pub(crate) fn confirm(input: &mut dyn BufRead, out: &mut dyn Write) -> Result<(), Failure> {

@@ -1,0 +1,48 @@
+//! Keeps the batches that validation has refused for the log and for DescribeClients. A producer that ignores its
+//! results would otherwise lose records without a trace.
+
+use std::net::IpAddr;
+
+use dohle_model::TopicPartition;
+use dohle_network::{Occurrences, RecentEvents, shortened};
+use dohle_protocol::RefusalCause;
+use dohle_protocol::validation::ValidationError;
+use dohle_seams::LogRateLimiter;
+
+use crate::request::context::RequestContext;
+
+/// The batches of one client for one topic that have broken the same rule.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Refusal {
+    pub(crate) topic: String,
+    pub(crate) principal: String,
+    pub(crate) address: IpAddr,
+    pub(crate) client_id: String,
+    pub(crate) cause: RefusalCause,
+}
+
+/// The refusals of the last hour.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    recent: RecentEvents<Refusal>,
+    lines: LogRateLimiter,
+}
+
+impl Refusals {
+    #[cold]
+    pub(crate) fn add(&self, context: &RequestContext<'_>, topic_partition: &TopicPartition, error: &ValidationError) {
+        let client = context.client();
+        let (address, client_id) = (client.address, shortened(client.client_id.as_deref().unwrap_or_default()));
+        let (cause, reason) = (error.cause, &error.message);
+        self.lines.line(|held_back| {
+            let remedy = cause.remedy();
+            tracing::warn!(%topic_partition, client_id, %address, reason, held_back, "refused records: {cause}. {remedy}");
+        });
+        let (topic, principal) = (topic_partition.topic.to_string(), shortened(&client.principal.to_string()));
+        self.recent.add(Refusal { topic, principal, address, client_id, cause });
+    }
+
+    pub(crate) fn list(&self) -> Vec<(Refusal, Occurrences)> {
+        self.recent.list()
+    }
+}
