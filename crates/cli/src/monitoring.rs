@@ -271,6 +271,8 @@ mod tests {
         assert_eq!((status, &*content_type), (200, PROMETHEUS));
         assert!(metrics.contains("\nprocess_cpu_seconds_total "), "{metrics}");
         assert_eq!(ask("/favicon.ico").await.0, 404);
+        assert_eq!(get(&monitoring, Method::OPTIONS, "/health/live", "*/*").await.0, 200);
+        assert_eq!(get(&monitoring, Method::OPTIONS, "/health/ready", "*/*").await.0, 503);
         assert_eq!(get(&monitoring, Method::POST, "/metrics", "*/*").await.0, 405);
         let open =
             get(&monitoring, Method::GET, "/metrics", "application/openmetrics-text;version=1.0.0,*/*;q=0.1").await;

@@ -131,11 +131,9 @@ impl Task {
             let reasons = [plan.refusals, plan.remarks].concat().join("\n");
             return Err(Failure::text(format!("{reasons}\nNothing was changed.")));
         }
-        let is_unknown = |id: &&i32| plan.survey.unregistered.contains(id) && !plan.survey.held.contains_key(id);
-        if let Some(id) = self.draining.iter().find(is_unknown) {
-            return Err(Failure::text(format!(
-                "No broker {id} is registered, or holds a replica. Nothing was changed."
-            )));
+        // A remark names such a broker. Draining it would succeed, although its id is probably mistyped.
+        if plan.survey.unregistered.iter().any(|id| !plan.survey.held.contains_key(id)) {
+            return Err(Failure::text(format!("{}\nNothing was changed.", plan.remarks.join("\n"))));
         }
         if options.json {
             print_json(&report::as_json(&plan), &mut std::io::stdout())?;

@@ -185,7 +185,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     scene.has_voters(3)?;
     scene.refuses("guest", "drain 2 --unregister", "Allow it Describe on all topics")?;
     scene.allow("--topic * --operation Describe --operation AlterConfigs", "Add --yes")?;
-    scene.says("drain 44", "No broker 44 is registered")?;
+    scene.refuses("secure", "drain 44 --yes", "No broker 44 is registered")?;
     scene.refuses("secure", "drain 2 3 --unregister", "no majority")?;
     scene.refuses("secure", "drain 2 3 --execute", "Too few brokers remain")?;
     scene.refuses("secure", "drain 2 --unregister", "still hold")?;

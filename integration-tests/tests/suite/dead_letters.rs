@@ -33,6 +33,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     };
     vec![
         trial("records_are_listed_and_sent_again_with_keys_and_headers", listed_and_sent),
+        trial("records_return_in_their_batches_and_codecs_with_a_durable_journal", batches),
         trial("letters_without_a_record_are_named_and_skipped", skipped),
         trial("new_record_at_the_offset_of_a_sent_one_is_sent_too", offset_used_again),
         trial("journal_that_forgets_is_named_and_sends_nothing_twice", forgetful_journal),
@@ -62,7 +63,7 @@ fn has(lines: &[String], expected: &[&str]) -> Result<()> {
 
 /// A node with the topics `jobs` and `dlq.jobs` of the group `workers`.
 struct Queue {
-    _nodes: Nodes,
+    nodes: Nodes,
     address: String,
     observer: Observer,
 }
@@ -72,7 +73,7 @@ impl Queue {
         let nodes =
             Builder::new(folder_in_memory()?, &nodes::dohle()?, [(1, Roles::Combined)]).settings(SETTINGS).start()?;
         let address = nodes.bootstrap();
-        let queue = Self { observer: Observer::new(&address)?, address, _nodes: nodes };
+        let queue = Self { observer: Observer::new(&address)?, address, nodes };
         queue.observer.create_topic("jobs", 2, &[])?;
         queue.observer.create_topic("dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")])?;
         let settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs";
@@ -173,6 +174,27 @@ fn listed_and_sent(queue: &Queue) -> Result<()> {
     let expected = [0, 1, 2, 1, 0, 2].map(|at| content(&originals)[at].clone());
     same("the records", &expected, &content(&queue.observer.payloads("jobs")?))?;
     has(&queue.run("kafka-console-share-consumer --topic jobs --group workers --max-messages 3")?, &["second\nfirst"])
+}
+
+fn batches(queue: &Queue) -> Result<()> {
+    queue.run("kafka-configs --alter --topic dlq.jobs --add-config flush.messages=1")?;
+    for (value, codec) in [("first", "zstd"), ("second", "zstd"), ("third", "lz4")] {
+        queue.observer.send("jobs", 0, [(None, value.repeat(100))], &[("compression.type", codec)])?;
+    }
+    queue.add_letters("workers", "jobs", (0..3).map(|offset| (0, offset, "-")))?;
+    let listed: serde_json::Value = serde_json::from_str(&queue.run("dead-letters --group workers --json")?.concat())?;
+    let letter = &listed["letters"][2];
+    ensure!(letter["offset"] == 2 && letter["record"]["origin"] == "original", "{listed:#}");
+    has(&queue.run("dead-letters --group workers --resend --yes")?, &["Sent 3 records again."])?;
+
+    let segment = queue.nodes[1].data().join("jobs-0/00000000000000000000.log");
+    let mut dump = Command::new(binary()?);
+    dump.args(["kafka-dump-log", "--files"]).arg(segment);
+    let dumped = Running::start("kafka-dump-log", dump)?.succeed(PATIENCE)?.output;
+    let codecs = dumped.iter().filter_map(|line| line.split_once("compresscodec: ")?.1.split(' ').next());
+    same("the codecs", &["zstd", "zstd", "lz4"].repeat(2), &Vec::from_iter(codecs))?;
+    ensure!(queue.observer.topic_config("dlq.jobs.resent", "flush.messages")? == "1");
+    Ok(())
 }
 
 fn skipped(queue: &Queue) -> Result<()> {

@@ -52,6 +52,7 @@ mod mirror_reports;
 mod mirrors;
 mod monitoring;
 mod oauth;
+mod own_commands;
 mod own_tools;
 mod packages;
 mod partitioning;
@@ -126,6 +127,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(joining_commands::trials(&suite));
     trials.extend(migration::trials());
     trials.extend(mirror_command::trials());
+    trials.extend(own_commands::trials());
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
     trials.extend(oauth::trials());

@@ -83,6 +83,7 @@ async fn a_rotated_file_is_followed_unless_it_is_broken() {
     for (store, setting, content) in [
         (S3, "storage.aws.credentials.file", "rsm.config.storage.aws.access.key.id=KEY\r\naws.secret.access.key=s"),
         (S3, "AWS_SHARED_CREDENTIALS_FILE", profiles),
+        (S3, "storage.aws.credentials.file", "aws.access.key.id=\"KEY\"\naws.secret.access.key='s'"),
         (GCS, "storage.gcs.credentials.path", r#"{"access_token":"KEY"}"#),
         (AZURE, "storage.azure.credentials.file", "azure.sas.token=sv=1&sig=KEY"),
     ] {
