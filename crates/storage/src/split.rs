@@ -123,6 +123,9 @@ pub(crate) fn split(
     let _lock = if is_shared && disk.facts(&target)?.is_some() { Some(lock(files, home, &target)?) } else { None };
     let [broker, controller] = configurations.paths().map(Path::display);
     if options.dry_run {
+        for folder in configurations.paths().into_iter().filter_map(Path::parent).filter(|it| *it != Path::new("")) {
+            ensure!(disk.facts(folder)?.is_some(), "the folder {} does not exist", folder.display());
+        }
         writeln!(out, "The metadata would be in {}, and the settings in {controller} and {broker}.", target.display())?;
         return Ok(writeln!(out, "Nothing was changed.")?);
     }

@@ -5,12 +5,14 @@ mod json;
 
 use std::io::{BufWriter, Write};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 use dohle_client::admin::{
     DeadLetter, DeadLetterLimits, DeadLetters, LetterContent, LetterState, RecordName, Resent, counted,
 };
+use tokio::time::Instant;
 
 use crate::escaping::escaped;
 use crate::own_commands::ClusterOptions;
@@ -29,6 +31,7 @@ Examples:
 
 /// A list shows so many bytes of a key, a value or a header.
 const SHOWN_BYTES_MAX: usize = 200;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const LIMITS: DeadLetterLimits = DeadLetterLimits { letters_max: usize::MAX, unpacked_bytes_max: 1 << 30 };
 
 /// The options of `dohle dead-letters`.
@@ -145,8 +148,15 @@ async fn resend(
     includes_uncertain: bool,
     output: &mut Output<'_>,
 ) -> Ended {
-    let mut resent = Resent::default();
-    let result = listed.resend(letters, includes_uncertain, &mut resent).await;
+    let (mut resent, mut reported_at) = (Resent::default(), Instant::now());
+    let report = |done: usize| {
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            // A closed pipe must not end the command halfway.
+            let _ = writeln!(output.err, "{done} of {} are done.", counted(letters.len(), "letter"));
+            reported_at = Instant::now();
+        }
+    };
+    let result = listed.resend(letters, includes_uncertain, &mut resent, report).await;
     for skipped in &resent.skipped {
         writeln!(output.out, "Skipped {}: {}", skipped.record, skipped.reason)?;
     }

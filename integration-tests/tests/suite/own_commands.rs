@@ -74,6 +74,8 @@ fn json_and_dry_runs() -> Result<()> {
     run(&copy, "mirror pause --mirror main --dry-run", 0, "would be paused: orders")?;
     run(&copy, "mirror alter --mirror main --groups none --dry-run", 0, "would change: groups.include")?;
     run(&copy, "mirror delete --mirror main --dry-run", 1, "until its topics are stopped: orders")?;
+    run(&copy, "mirror resume --mirror main --dry-run", 0, "would be resumed: none")?;
+    run(&copy, "mirror read-only --topics orders --dry-run", 1, "belongs to a mirror")?;
     run(&source, "mirror read-only --topics orders --dry-run", 0, "would be read-only: orders")?;
     let mirror = &at(&copy, "mirror list")?["mirrors"][0];
     ensure!(mirror["state"] == "mirroring" && mirror["settings"]["groups.include"].is_null(), "{mirror:#}");

@@ -558,7 +558,8 @@ impl SharePartition {
 
     /// See [`Window::hand_over`].
     pub(super) fn hand_over(&self, member: &str) {
-        self.state.lock().window.hand_over(member);
+        let state = &mut *self.state.lock();
+        state.window.hand_over(member, &state.settings.window);
     }
 
     /// Releases the records of a member whose session has ended.

@@ -261,7 +261,7 @@ pub(super) mod tests {
     fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
         let (total_bytes, usable_bytes) = (Some(100_000_000_000), Some(usable_bytes));
         let replicas = vec![ReplicaInfo { size_bytes: 1_234_567, ..Default::default() }];
-        LogDirDescription { path: path.to_owned(), error: None, total_bytes, usable_bytes, replicas }
+        LogDirDescription { path: path.to_owned(), total_bytes, usable_bytes, replicas, ..Default::default() }
     }
 
     pub(in crate::status) fn healthy() -> ClusterHealth {
@@ -349,6 +349,15 @@ no problems
         cluster.brokers.pop();
         let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
         assert!(!is_healthy && text.contains("is 3, and the cluster has 2 brokers [too-few-brokers]"), "{text}");
+    }
+
+    #[test]
+    fn cordon_that_leaves_too_few_brokers_is_a_problem_that_waiting_does_not_cure() {
+        let mut cluster = healthy();
+        cluster.brokers[0].state.as_mut().unwrap().log_dirs[0].is_cordoned = true;
+        let (text, is_healthy) = report(&cluster, &BTreeMap::new(), &[]);
+        assert!(!is_healthy && text.contains("is 3, and a cordon keeps replicas off broker 1 ["), "{text}");
+        assert!(cluster.findings().iter().all(|it| !it.code().is_awaited()));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The troubles of single applications, which the subcommands of `dohle status` explain. They are all notes: the cluster
 //! works, and a restart of its nodes cures none of them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use futures_util::future::join4;
 
 use super::{
     Admin, ClusterClients, ClusterHealth, Denial, FailedLogin, Finding, FindingCode, GroupLags, LagDetail,
-    OpenTransaction, OpenTransactions, RebalanceCause, RecentRebalances, Refusal, Subject, counted, named,
-    rounded_time,
+    OpenTransaction, OpenTransactions, Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances,
+    Refusal, Subject, counted, named, rounded_time,
 };
 use crate::errors::ClientError;
 
@@ -30,6 +31,15 @@ pub enum ApplicationFinding {
         /// Its cause, which has an [advice](RebalanceCause::advice).
         cause: RebalanceCause,
     },
+    /// A member of a group has left and joined again so many times. Most clients give no reason for that.
+    Rejoining {
+        /// The id of the group.
+        group: String,
+        /// The member at its latest return.
+        member: RebalanceMember,
+        /// The number of its returns.
+        count: usize,
+    },
     /// These transactions have been open for long, the oldest first.
     TransactionsOpen(Vec<OpenTransaction>),
     /// Quotas delay these clients.
@@ -38,8 +48,13 @@ pub enum ApplicationFinding {
     Denied(Vec<Denial>),
     /// These logins have failed, the latest first.
     LoginsFailed(Vec<FailedLogin>),
-    /// Brokers have refused the records of a producer.
-    Refused(Refusal),
+    /// A topic has refused batches for one cause.
+    Refused {
+        /// Those of the client that was refused last.
+        latest: Refusal,
+        /// The number of batches of all clients.
+        count: u64,
+    },
     /// A broker that is up has not answered a question about applications.
     Unknown {
         /// What was asked for, such as "rebalances".
@@ -54,20 +69,21 @@ impl ApplicationFinding {
         match self {
             Self::Rebalanced { cause, .. } if cause.is_slow_poll() => FindingCode::GroupMemberSlow,
             Self::Rebalanced { .. } => FindingCode::GroupDisrupted,
+            Self::Rejoining { .. } => FindingCode::GroupMemberSlow,
             Self::TransactionsOpen(_) => FindingCode::TransactionLongOpen,
             Self::Throttled(_) => FindingCode::ClientsThrottled,
             Self::Denied(_) => FindingCode::ClientsDenied,
             Self::LoginsFailed(_) => FindingCode::LoginsFailed,
-            Self::Refused(_) => FindingCode::RecordsRefused,
+            Self::Refused { .. } => FindingCode::RecordsRefused,
             Self::Unknown { .. } => FindingCode::ApplicationsUnknown,
         }
     }
 
     pub(super) fn subject(&self) -> Subject<'_> {
         match self {
-            Self::Rebalanced { group, .. } => Subject::Group(group),
+            Self::Rebalanced { group, .. } | Self::Rejoining { group, .. } => Subject::Group(group),
             Self::TransactionsOpen(transactions) => Subject::Transactions(transactions),
-            Self::Refused(refusal) => Subject::Topics(std::slice::from_ref(&refusal.topic)),
+            Self::Refused { latest, .. } => Subject::Topics(std::slice::from_ref(&latest.topic)),
             Self::Throttled(_) | Self::Denied(_) | Self::LoginsFailed(_) | Self::Unknown { .. } => Subject::Cluster,
         }
     }
@@ -75,6 +91,10 @@ impl ApplicationFinding {
     pub(super) fn remedy(&self) -> &'static str {
         match self {
             Self::Rebalanced { cause, .. } => cause.advice().unwrap_or_default(),
+            Self::Rejoining { .. } => {
+                "Unless it was restarted or has unsubscribed, it took too long between two polls. Poll more often, or \
+                 raise max.poll.interval.ms."
+            }
             Self::TransactionsOpen(_) => {
                 "Consumers with read_committed wait for them. `dohle status transactions` names their clients."
             }
@@ -83,7 +103,7 @@ impl ApplicationFinding {
             Self::LoginsFailed(_) => {
                 "`dohle status clients` lists them all. Check the security settings of these clients."
             }
-            Self::Refused(refusal) => refusal.cause.remedy(),
+            Self::Refused { latest, .. } => latest.cause.remedy(),
             Self::Unknown { .. } => "The coordinators may be loading. If this lasts, read the logs of the brokers.",
         }
     }
@@ -94,6 +114,9 @@ impl fmt::Display for ApplicationFinding {
         match self {
             Self::Rebalanced { group, cause } => {
                 write!(f, "{group} has rebalanced in the last hour: {}", cause.to_string().trim_end_matches('.'))
+            }
+            Self::Rejoining { group, member, count } => {
+                write!(f, "{group}: member {member} has left and come back {} in the last hour", counted(count, "time"))
             }
             Self::TransactionsOpen(transactions) => {
                 let ids: Vec<_> = transactions.iter().map(|it| &it.id).collect();
@@ -119,10 +142,10 @@ impl fmt::Display for ApplicationFinding {
                     write!(f, ", last from {}, {} ago: {reason}", it.address, rounded_time(it.age))
                 })
             }
-            Self::Refused(Refusal { topic, address, client_id, cause, count, age, .. }) => {
+            Self::Refused { latest: Refusal { topic, address, client_id, cause, age, .. }, count } => {
                 let client = if client_id.is_empty() { "a client" } else { client_id };
-                let (batches, age) = (counted(*count, "batch"), rounded_time(*age));
-                write!(f, "the topic {topic} has refused {batches} of {client} on {address}, last {age} ago: {cause}")
+                let (batches, age) = (counted(count, "batch"), rounded_time(*age));
+                write!(f, "the topic {topic} has refused {batches}, last of {client} on {address}, {age} ago: {cause}")
             }
             Self::Unknown { subject, reason } => write!(f, "the {subject} are not all known: {reason}"),
         }
@@ -151,9 +174,39 @@ impl RecentRebalances {
                 let (group, cause) = (group.clone(), cause.clone());
                 findings.push(Finding::Application(ApplicationFinding::Rebalanced { group, cause }));
             }
+            let has_told = causes().any(RebalanceCause::is_slow_poll);
+            if let Some((member, count)) = rejoining_member(rebalances).filter(|_| !has_told) {
+                findings.push(Finding::Application(ApplicationFinding::Rejoining {
+                    group: group.clone(),
+                    member,
+                    count,
+                }));
+            }
         }
         findings
     }
+}
+
+/// The member that has returned most often after leaving without a reason, if a restart is an unlikely cause.
+///
+/// With the consumer protocol, a client keeps its member id while it lives, so one return tells. With the classic one,
+/// only its client id and its host stay the same.
+fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)> {
+    let (mut gone, mut returns) = (BTreeMap::new(), BTreeMap::<_, (&RebalanceMember, usize, bool)>::new());
+    for cause in rebalances.iter().rev().flat_map(|it| &it.causes) {
+        let Some(member) = &cause.member else { continue };
+        let client = (&member.client_id, &member.host);
+        if cause.reason == Some(RebalanceReason::Left) && cause.client_reason.is_none() {
+            gone.insert(client, &member.id);
+        } else if cause.reason == Some(RebalanceReason::Joined)
+            && let Some(former_id) = gone.remove(&client)
+        {
+            let (_, count, has_kept_id) = returns.get(&client).copied().unwrap_or((member, 0, false));
+            returns.insert(client, (member, count + 1, has_kept_id || *former_id == member.id));
+        }
+    }
+    let suspects = returns.into_values().filter(|(_, count, has_kept_id)| *count > 1 || *has_kept_id);
+    suspects.map(|(member, count, _)| (member.clone(), count)).max_by_key(|(_, count)| *count)
 }
 
 impl OpenTransactions {
@@ -167,7 +220,7 @@ impl OpenTransactions {
 }
 
 impl ClusterClients {
-    /// One finding for each refusal, and one each for all throttles, denials and failed logins.
+    /// One finding for each topic and cause of refusals, and one each for all throttles, denials and failed logins.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         let mut throttled: Vec<_> = self.throttles.iter().map(super::Throttle::clients).collect();
@@ -177,7 +230,13 @@ impl ClusterClients {
             (!self.denials.is_empty()).then(|| ApplicationFinding::Denied(self.denials.clone())),
             (!self.failed_logins.is_empty()).then(|| ApplicationFinding::LoginsFailed(self.failed_logins.clone())),
         ];
-        let refusals = self.refusals.iter().cloned().map(ApplicationFinding::Refused);
+        let mut refusals = BTreeMap::new();
+        for it in &self.refusals {
+            let (_, count) = refusals.entry((&it.topic, it.cause)).or_insert((it, 0_u64));
+            *count = count.saturating_add(it.count);
+        }
+        let refusals =
+            refusals.into_values().map(|(latest, count)| ApplicationFinding::Refused { latest: latest.clone(), count });
         refusals.chain(summaries.into_iter().flatten()).map(Finding::Application).collect()
     }
 }
@@ -190,7 +249,13 @@ impl Admin {
         let admin = Self::new(self.in_view_of(&liveness).cluster.without_retries());
         let clients = async {
             // The denial of this request would be the next finding.
-            if health.quorum.is_none() { Ok(ClusterClients::default()) } else { admin.describe_clients_up_to(0).await }
+            if health.quorum.is_none() {
+                return Ok(ClusterClients::default());
+            }
+            let mut clients = admin.describe_clients_up_to(0).await?;
+            // This client has just caused such denials itself.
+            clients.denials.retain(|denial| health.hidden.is_empty() || denial.api != "DescribeConfigs");
+            Ok(clients)
         };
         let (lags, rebalances, transactions, clients) = join4(
             admin.list_group_lag(None, LagDetail::Topics),
@@ -219,5 +284,39 @@ impl Admin {
                 findings.push(Finding::Application(ApplicationFinding::Unknown { subject, reason: error.message() }));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The findings of a group whose history has these causes, oldest first, each with a member id.
+    fn found(history: &[(RebalanceReason, &str)]) -> Vec<String> {
+        let rebalance = |(reason, id): &(RebalanceReason, &str)| {
+            let (id, client_id, host) = ((*id).to_owned(), "billing".to_owned(), "10.0.0.7".to_owned());
+            let member = Some(RebalanceMember { id, instance_id: None, client_id, host });
+            let cause = RebalanceCause {
+                reason: Some(*reason),
+                member,
+                client_reason: None,
+                timeout: None,
+                topics: Vec::new(),
+            };
+            Rebalance { started_at_ms: 0, duration: None, epoch: 1, causes: vec![cause], omitted_cause_count: 0 }
+        };
+        let groups = [("g".to_owned(), history.iter().rev().map(rebalance).collect())].into();
+        RecentRebalances { groups, ..RecentRebalances::default() }.findings().iter().map(Finding::to_string).collect()
+    }
+
+    #[test]
+    fn member_that_keeps_coming_back_is_named_and_one_restart_is_not() {
+        use RebalanceReason::{Joined, Left};
+        assert_eq!(found(&[(Joined, "a"), (Left, "a"), (Joined, "b"), (Left, "b")]), [""; 0]);
+        assert_eq!(
+            found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]),
+            ["g: member billing on 10.0.0.7 has left and come back 2 times in the last hour"]
+        );
+        assert_eq!(found(&[(Left, "a"), (Joined, "a")]).len(), 1);
     }
 }

@@ -175,6 +175,13 @@ pub enum Finding {
         /// The number of registered brokers.
         registered: usize,
     },
+    /// Something needs more brokers than take new replicas.
+    BrokersCordoned {
+        /// What needs them.
+        requirement: BrokerRequirement,
+        /// The ids of the brokers whose log directories are all cordoned.
+        cordoned: Vec<i32>,
+    },
 }
 
 /// What a finding is about.
@@ -250,6 +257,7 @@ impl Finding {
             Self::ShareGroupsUnknown { .. } => FindingCode::ShareGroupsUnknown,
             Self::StreamsGroupNotReady { .. } => FindingCode::StreamsGroupNotReady,
             Self::TooFewBrokers { .. } => FindingCode::TooFewBrokers,
+            Self::BrokersCordoned { .. } => FindingCode::BrokersCordoned,
             Self::Lag { finding, .. } => finding.code(),
             Self::Application(finding) => finding.code(),
             Self::Tiering(finding) => finding.code(),
@@ -279,7 +287,9 @@ impl Finding {
             | Self::ClockBehind { broker, .. }
             | Self::TransactionsUnknown { broker, .. }
             | Self::ShareGroupsUnknown { broker } => Subject::Brokers(std::slice::from_ref(broker)),
-            Self::BrokersUnreachable { brokers, .. } => Subject::Brokers(brokers),
+            Self::BrokersUnreachable { brokers, .. } | Self::BrokersCordoned { cordoned: brokers, .. } => {
+                Subject::Brokers(brokers)
+            }
             Self::ControllerSilent(voter) => Subject::Controller(voter.id),
             Self::DirectoryFailed { broker, path } | Self::DiskAlmostFull { broker, path } => {
                 Subject::LogDirectory { broker: *broker, path }
@@ -347,7 +357,8 @@ impl Finding {
                 "The broker's log names the cause. Restart it, and the replica goes on with the files that it has."
             }
             Self::RecordsSetAside { .. } => {
-                "Its log names the folders and the reason. Save what you need: they expire, and a full disk deletes them."
+                "A few are usual after a change of leaders: they were not replicated, so only acks=1 had acknowledged \
+                 them. The broker's log names the folders and the reason. They expire by themselves."
             }
             Self::StrayTopics(_) => "`dohle recover topics` lists these partitions, and makes topics of them again.",
             Self::ClockAhead { .. } | Self::ClockBehind { .. } => {
@@ -376,6 +387,9 @@ impl Finding {
             Self::Tiering(finding) => finding.remedy(),
             Self::Mirror(finding) => finding.remedy(),
             Self::TooFewBrokers { .. } => "Start more brokers, or lower the property.",
+            Self::BrokersCordoned { .. } => {
+                "Add brokers, lower the property, or lift a cordon with `dohle drain ID --cancel`."
+            }
         }
     }
 }
@@ -478,6 +492,10 @@ impl fmt::Display for Finding {
             Self::Application(finding) => write!(f, "{finding}"),
             Self::Tiering(finding) => write!(f, "{finding}"),
             Self::Mirror(finding) => fmt::Display::fmt(finding, f),
+            Self::BrokersCordoned { requirement: BrokerRequirement { consequence, property, brokers }, cordoned } => {
+                let cordoned = named("broker", cordoned);
+                write!(f, "{consequence}: {property} is {brokers}, and a cordon keeps replicas off {cordoned}")
+            }
             Self::TooFewBrokers { requirement: BrokerRequirement { consequence, property, brokers }, registered } => {
                 write!(
                     f,

@@ -36,6 +36,8 @@ pub struct LogDirDescription {
     pub total_bytes: Option<u64>,
     /// The free space on its volume. Brokers before Kafka 3.3 do not tell.
     pub usable_bytes: Option<u64>,
+    /// Whether it gets no new replicas. Brokers before Kafka 4.3 have no cordons.
+    pub is_cordoned: bool,
     /// The replicas in it, in the broker's order.
     pub replicas: Vec<ReplicaInfo>,
 }
@@ -191,6 +193,7 @@ fn description(described: DescribeLogDirsResult) -> LogDirDescription {
     LogDirDescription {
         replicas: replicas.collect(),
         path: described.log_dir,
+        is_cordoned: described.is_cordoned,
         error: ClientError::check(described.error_code, None).err(),
         total_bytes: described.total_bytes.try_into().ok(),
         usable_bytes: described.usable_bytes.try_into().ok(),

@@ -165,6 +165,11 @@ impl RebalanceCause {
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         Some(match self.reason? {
+            // A static member does not leave when max.poll.interval.ms has passed, but only stops its heartbeats.
+            RebalanceReason::SessionExpired if self.member.as_ref().is_some_and(|it| it.instance_id.is_some()) => {
+                "The client has stopped, has lost its connection, or took longer than max.poll.interval.ms between two \
+                 polls. Look at its log."
+            }
             RebalanceReason::SessionExpired => {
                 "The client has crashed, was paused or has lost its connection. Look at its log, and close consumers before they exit."
             }

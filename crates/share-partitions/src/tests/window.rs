@@ -517,13 +517,19 @@ fn member_that_closes_its_session_hands_its_records_over_without_a_pause() {
         queue.fetch_with(member, BatchOptimized, 10);
     }
     queue.commit("closing", &[(0, 0, Release)]);
-    queue.window.hand_over("closing");
+    queue.window.hand_over("closing", &queue.settings);
     queue.acknowledge("closing", &[(1, 4, Release)]).unwrap();
     for member in ["closing", "lost"] {
         queue.window.release_all(member, &queue.settings);
     }
     queue.write();
     assert_eq!((queue.fetch("next"), queue.window.summary().paused), (vec![(1, 9, 2)], 11));
+
+    // A worker that fails and restarts in a loop must not use up the deliveries.
+    queue.window.hand_over("next", &queue.settings);
+    queue.window.release_all("next", &queue.settings);
+    queue.write();
+    assert_eq!((queue.fetch("restarted"), queue.window.summary().paused), (vec![], 20));
 }
 
 #[test]

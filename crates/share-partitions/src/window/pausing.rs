@@ -66,8 +66,11 @@ impl Window {
     }
 
     /// Notes that a member is about to close its session, so that its records get no pause when it releases them.
-    pub fn hand_over(&mut self, member: &str) {
-        for span in self.spans.iter_mut() {
+    ///
+    /// A worker that fails also closes, and comes back at once. So only a first delivery is handed over, and only if a
+    /// pause can still precede the last one.
+    pub fn hand_over(&mut self, member: &str, settings: &Settings) {
+        for span in self.spans.iter_mut().filter(|span| span.delivery_count == 1 && settings.delivery_count_limit > 2) {
             if let RecordState::Acquired(lock) = &mut span.state {
                 lock.is_handed_over |= *lock.member == *member;
             }

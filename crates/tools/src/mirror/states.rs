@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::Execution;
-use dohle_client::admin::mirrors::{MirrorOperation, MirrorState, TopicSelection};
+use dohle_client::admin::mirrors::{MirrorDescription, MirrorOperation, MirrorState, MirroredTopic, TopicSelection};
 
 use super::creation::raise_version;
 use super::options::{SourceTopics, StateOptions};
@@ -18,23 +18,46 @@ const PROPAGATION_MAX: Duration = Duration::from_secs(30);
 
 /// Pauses or resumes. `done` is the word for the result.
 pub(super) async fn change(admin: &Admin, options: &StateOptions, operation: MirrorOperation, done: &str) -> Ended {
-    let (selection, selected) = (&options.selection, options.selection.describe(admin).await?.topics);
+    let (selection, mirror) = (&options.selection, options.selection.describe(admin).await?);
+    let topics = selection.requested(&mirror.topics);
     if options.dry_run {
-        let names = selected.iter().filter(|(_, topic)| topic.follows_source()).map(|(name, _)| name);
-        let names = Some(named(names)).filter(|names| !names.is_empty());
-        return preview(format!(
-            "Topics that would be {}: {}",
-            done.to_lowercase(),
-            names.as_deref().unwrap_or("none")
-        ));
+        return preview_change(&mirror, operation, topics.is_some());
     }
-    let topics = selection.requested(&selected);
     let mut results = admin.change_mirror(&selection.mirror, operation, topics.as_ref()).await?;
     if topics.is_none() {
         say(format!("{done} the mirror {}.", selection.mirror))?;
         results.retain(|_, result| result.is_err());
     }
     report(&results, done)
+}
+
+/// Says which topics a pause or a resumption would change, and fails where the controller would refuse.
+fn preview_change(mirror: &MirrorDescription, operation: MirrorOperation, names_topics: bool) -> Ended {
+    let (name, is_pause) = (&mirror.name, operation == MirrorOperation::Pause);
+    let topics = |is_meant: &dyn Fn(&MirroredTopic) -> bool| {
+        named(mirror.topics.iter().filter(|(_, topic)| is_meant(topic)).map(|(name, _)| name))
+    };
+    let stopped = topics(&|topic| !topic.follows_source());
+    let refusal = match mirror.state {
+        Some(MirrorState::Stopped) => format!("The mirror {name} is stopped, which cannot be undone."),
+        Some(MirrorState::Paused) if names_topics && !is_pause => {
+            format!("The whole mirror {name} is paused. Resume it without naming topics.")
+        }
+        _ if names_topics && !stopped.is_empty() => {
+            format!("These topics are stopped, which cannot be undone: {stopped}")
+        }
+        _ => {
+            let has_failed = |topic: &MirroredTopic| topic.partitions.values().any(|it| it.failure.is_some());
+            let changed = topics(&|topic| match topic.state {
+                Some(MirrorState::Mirroring) => is_pause || has_failed(topic),
+                state => state == Some(MirrorState::Paused) && !is_pause,
+            });
+            let (done, changed) =
+                (if is_pause { "paused" } else { "resumed" }, if changed.is_empty() { "none" } else { &changed });
+            return preview(format!("Topics that would be {done}: {changed}"));
+        }
+    };
+    Err(Failure::text(refusal))
 }
 
 pub(super) async fn delete(admin: &Admin, name: &str, is_dry_run: bool) -> Ended {
@@ -53,11 +76,17 @@ pub(super) async fn delete(admin: &Admin, name: &str, is_dry_run: bool) -> Ended
 
 pub(super) async fn make_read_only(admin: &Admin, SourceTopics { topics: patterns, dry_run }: &SourceTopics) -> Ended {
     // On Apache Kafka, this fails with a better explanation than the unknown feature would.
-    admin.describe_mirrors(None).await?;
+    let mirrors = admin.describe_mirrors(None).await?;
     let mut topics = admin.list_topics().await?;
     topics.retain(|name, topic| !topic.is_internal && patterns.matches(name));
     require_matches(patterns, topics.keys(), "topic")?;
     if *dry_run {
+        let mut mirrored = mirrors.by_name.values().flat_map(|mirror| &mirror.topics);
+        if let Some((name, _)) =
+            mirrored.find(|(name, it)| topics.contains_key(*name) && it.state != Some(MirrorState::Stopped))
+        {
+            return Err(Failure::text(format!("The topic {name} belongs to a mirror, and is read-only already.")));
+        }
         raise_version(admin, Execution::ValidateOnly).await?;
         return preview(format!("Topics that would be read-only: {}", named(topics.keys())));
     }

@@ -166,6 +166,9 @@ impl BalancePlan {
                 BrokerState::Cordoned => Some(format!(
                     "Broker {id} is cordoned and gets no replicas. `dohle drain {id} --cancel` lifts that."
                 )),
+                BrokerState::Down if self.survey.silent.contains(&id.0) => Some(format!(
+                    "Broker {id} is not fenced, but does not answer, and gets no replicas. Check its advertised.listeners."
+                )),
                 BrokerState::Down => Some(format!("Broker {id} is down and gets no replicas.")),
                 BrokerState::Open | BrokerState::Draining => None,
             });

@@ -45,6 +45,8 @@ pub struct Survey {
     pub paths: BTreeMap<i32, Vec<String>>,
     /// The draining brokers that the cluster does not know.
     pub unregistered: BTreeSet<i32>,
+    /// The brokers that are not fenced, and have not answered.
+    pub silent: BTreeSet<i32>,
     /// The number of replicas that each broker has at this moment.
     pub held: BTreeMap<i32, usize>,
     /// The partitions whose preferred leader is in sync and does not lead.
@@ -86,7 +88,8 @@ impl Admin {
         };
 
         let unregistered = draining - &nodes.iter().map(|node| node.id).collect();
-        let mut survey = Survey { unregistered: unregistered.clone(), ..Survey::default() };
+        let silent = &alive - &directories.keys().copied().collect();
+        let mut survey = Survey { unregistered: unregistered.clone(), silent, ..Survey::default() };
         let mut stored: BTreeMap<String, BTreeMap<i32, Stored>> = BTreeMap::new();
         for (id, rack) in
             nodes.iter().map(|node| (node.id, node.rack.clone())).chain(unregistered.iter().map(|id| (*id, None)))

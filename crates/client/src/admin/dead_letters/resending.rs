@@ -110,6 +110,7 @@ impl DeadLetters {
     /// their keys, values and headers, and get the current time. It also completes the batches that an interrupted call
     /// has announced for any of them. May be cancelled at any time, and may run on several machines at once.
     /// Without `includes_uncertain`, it skips [`LetterState::Unknown`] and [`LetterContent::Uncertain`].
+    /// `on_progress` gets the number of letters that are done.
     ///
     /// # Errors
     /// If a topic cannot be read or written. `resent` then has what was done so far.
@@ -118,10 +119,12 @@ impl DeadLetters {
         letters: &[DeadLetter],
         includes_uncertain: bool,
         resent: &mut Resent,
+        mut on_progress: impl FnMut(usize),
     ) -> Result<(), ClientError> {
         let progress =
             &mut Progress { resent, counted: BTreeSet::new(), records_max: BATCH_RECORDS_MAX, includes_uncertain };
         for (at, letter) in letters.iter().enumerate() {
+            on_progress(at);
             while !progress.is_counted(letter) {
                 if self.state(letter) == LetterState::Sent {
                     progress.counted.insert(letter.place);

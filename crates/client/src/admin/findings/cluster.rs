@@ -154,10 +154,7 @@ impl ClusterHealth {
         }
         findings.extend(self.findings_in_groups());
         findings.extend(self.applications.iter().cloned());
-        // The controller also places replicas on brokers that are fenced.
-        let registered = self.brokers.len();
-        let unmet = self.requirements.iter().filter(|requirement| requirement.brokers > registered);
-        findings.extend(unmet.map(|it| Finding::TooFewBrokers { requirement: it.clone(), registered }));
+        findings.extend(self.unmet_requirements());
         let mirrors = self.mirrors.by_name.values();
         findings.extend(mirrors.flat_map(|mirror| mirror.findings(self.examined_at_ms)));
         findings
@@ -186,6 +183,19 @@ impl ClusterHealth {
         };
         self.brokers.iter().all(|broker| has_listed(&broker.state))
             && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
+    }
+
+    /// The controller also places replicas on brokers that are fenced, but not on those that are cordoned.
+    fn unmet_requirements(&self) -> Vec<Finding> {
+        let is_cordoned = |it: &BrokerState| !it.log_dirs.is_empty() && it.log_dirs.iter().all(|it| it.is_cordoned);
+        let cordoned = self.brokers.iter().filter(|broker| broker.state.as_ref().is_ok_and(is_cordoned));
+        let (cordoned, registered) = (Vec::from_iter(cordoned.map(|broker| broker.node.id)), self.brokers.len());
+        let unmet = self.requirements.iter().filter(|it| it.brokers > registered - cordoned.len()).cloned();
+        let findings = unmet.map(|requirement| match requirement.brokers > registered {
+            true => Finding::TooFewBrokers { requirement, registered },
+            false => Finding::BrokersCordoned { requirement, cordoned: cordoned.clone() },
+        });
+        findings.collect()
     }
 
     /// The controllers that run without a vote, if one failure would stop the quorum and their votes would cure that.

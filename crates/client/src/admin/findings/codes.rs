@@ -91,6 +91,7 @@ finding_codes! {
     ClockAhead = "clock-ahead", Warning, Fails;
     ClockBehind = "clock-behind", Warning, Fails;
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
+    BrokersCordoned = "brokers-cordoned", Critical, Fails;
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
     TransactionsUnknown = "transactions-unknown", Unknown, Waits;
     BucketNotSet = "bucket-not-set", Critical, FailsAndWaits;

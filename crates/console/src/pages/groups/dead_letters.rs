@@ -252,7 +252,7 @@ pub(super) async fn apply(request: Request) -> PageResult {
     let command = ui::shell_words(resend_command(&group, &names));
     let sending = with_letters(&group, &topic, JobKind::Search, move |mut listed| async move {
         let (letters, mut resent) = (select(&listed, &names)?, Resent::default());
-        let result = listed.resend(&letters, false, &mut resent).await;
+        let result = listed.resend(&letters, false, &mut resent, drop).await;
         Ok((resent, result))
     });
     let (resent, result) = sending.await?;
