@@ -1,5 +1,5 @@
-//! Work on records beside the handlers: the validation of large batches, the memory of refused ones, and the deletion of
-//! records.
+//! Work on records beside the handlers: the validation of large batches, the memory of refused ones, and the deletion
+//! of records.
 
 pub(crate) mod deletion;
 pub(crate) mod large_batches;

@@ -48,6 +48,8 @@ const HEALING_ROUND_TRIPS: u32 = 300;
 const GAP_ROUND_TRIPS: u32 = 20;
 /// What a distance adds to the time in which the copiers catch up.
 const COPYING_ROUND_TRIPS: u32 = 400;
+/// What slow disks add to that time if every write waits for its sync.
+const COPYING_WITH_SYNCS: Duration = Duration::from_secs(60);
 /// The time for clients to finish their last requests.
 const LAST_REQUESTS: Duration = Duration::from_secs(3);
 /// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
@@ -289,7 +291,7 @@ impl Crowd {
         // With a record in each segment, each costs a round trip, and again after an abort.
         let (is_copied, slow_end) = (
             || self.copiers_done.load(Ordering::Relaxed) == self.copiers,
-            cluster.time() + COPYING_ROUND_TRIPS * round_trip,
+            cluster.time() + COPYING_WITH_SYNCS + COPYING_ROUND_TRIPS * round_trip,
         );
         while !is_copied() && cluster.time() < slow_end {
             cluster.run_for(Duration::from_millis(100));

@@ -1,5 +1,5 @@
-//! The troubles of single applications, which the subcommands of `dohle status` explain. They are all notes: the cluster
-//! works, and a restart of its nodes cures none of them.
+//! The troubles of single applications, which the subcommands of `dohle status` explain. They are all notes: the
+//! cluster works, and a restart of its nodes cures none of them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -243,7 +243,8 @@ impl ClusterClients {
 
 impl Admin {
     /// Asks the brokers that have answered in `health` about lag, rebalances, open transactions and clients, once each,
-    /// and adds the findings to it. Leaves out what the client may not see, and what a broker of Apache Kafka does not keep.
+    /// and adds the findings to it. Leaves out what the client may not see, and what a broker of Apache Kafka does not
+    /// keep.
     pub async fn examine_applications(&self, health: &mut ClusterHealth) {
         let liveness = health.liveness();
         let admin = Self::new(self.in_view_of(&liveness).cluster.without_retries());

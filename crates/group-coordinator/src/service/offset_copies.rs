@@ -52,8 +52,8 @@ impl GroupCoordinator {
         refused.map(|(group_id, code)| RefusedGroup { group_id, reason: code.code() }).collect()
     }
 
-    /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each. Nothing
-    /// tells who has stored a share partition, so all are listed that have a start offset.
+    /// The offsets that clients have committed in these topics, since a time in milliseconds since 1970 for each.
+    /// Nothing tells who has stored a share partition, so all are listed that have a start offset.
     ///
     /// # Errors
     /// If a shard is loading, or has just moved, or if a share partition cannot be read.
