@@ -361,7 +361,7 @@ no problems
     }
 
     #[test]
-    fn controllers_without_a_vote_are_a_problem_if_their_votes_would_cure_one() {
+    fn controllers_without_a_vote_are_named_if_their_votes_would_protect_the_quorum() {
         let shown = |combined: usize| {
             let mut cluster = healthy();
             cluster.brokers[..combined].iter_mut().for_each(|it| it.state.as_mut().unwrap().is_combined = true);
@@ -371,8 +371,8 @@ no problems
             report(&cluster, &BTreeMap::new(), &[])
         };
         let (text, is_healthy) = shown(3);
-        assert!(!is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["), "{text}");
-        assert!(shown(1).1 && shown(2).1);
+        assert!(is_healthy && text.contains("it has 1 voter, and lacks the vote of controllers 2, 3 ["), "{text}");
+        assert!([1, 2].into_iter().all(|combined| !shown(combined).0.contains("vote")));
     }
 
     fn silence() -> Result<BrokerState, BrokerDown> {

@@ -57,7 +57,7 @@ pub(super) fn check_trouble(nodes: &mut Nodes, port: u16, expressions: &[String]
     }
     let status = start(&address, "status")?.finish(PATIENCE)?.text();
     ensure!(
-        status.contains("workers: the record at offset 0 blocks jobs-0") && status.contains("0, 1 given up"),
+        status.contains("workers: unwritten dead letters block jobs-0 at offset 0") && status.contains("0, 1 given up"),
         "{status}"
     );
     ensure!(worker.count_lines("late") == 0, "the full window has delivered more records");

@@ -80,7 +80,6 @@ finding_codes! {
     DiskAlmostFull = "disk-almost-full", Critical, FailsAndWaits;
     NoActiveController = "no-active-controller", Critical, FailsAndWaits;
     ControllerSilent = "controller-silent", Warning, FailsAndWaits;
-    ControllersWithoutVote = "controllers-without-vote", Warning, Fails;
     AcksAllStalled = "acks-all-stalled", Critical, FailsAndWaits;
     NoLeader = "no-leader", Critical, FailsAndWaits;
     UnderMinIsr = "under-min-isr", Critical, FailsAndWaits;
@@ -114,6 +113,8 @@ finding_codes! {
     MirrorWarnings = "mirror-warnings", Note, None;
     MirrorCoordinatorSilent = "mirror-coordinator-silent", Note, None;
     MirrorLeaderSilent = "mirror-leader-silent", Note, None;
+    // Scripts wait for a healthy cluster before they add the voters.
+    ControllersWithoutVote = "controllers-without-vote", Note, None;
     RacksBadlyUsed = "racks-badly-used", Note, None;
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
