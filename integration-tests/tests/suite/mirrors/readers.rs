@@ -57,14 +57,17 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
     sent.extend(writer.send_numbered(TOPIC, 0, "elected", 10)?);
     reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the election")?;
 
-    skip_offsets(source, &writer, destination)?;
+    // As the manual says, these libraries do not pass a batch without records.
+    if !["kafka-go", "platformatic-kafka"].contains(&family.name()) {
+        skip_offsets(source, &writer, destination)?;
+    }
     sent.extend(writer.send_numbered(TOPIC, 0, "later", 5)?);
     reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the gap")?;
 
     destination.mirror("stop --force")?;
     // As the manual says, this library takes every control record for an ordinary one.
     if family.name() == "kafka-go" {
-        sent.push(Record { partition: 0, offset: 30, key: Some("\0\0\x27\x10".to_owned()), value: "\0".repeat(6) });
+        sent.push(Record { partition: 0, offset: 25, key: Some("\0\0\x27\x10".to_owned()), value: "\0".repeat(6) });
     }
     sent.extend(destination.observer.send_numbered(TOPIC, 0, "stopped", 60 - sent.len())?);
     same("the records of the live reader", &sent, &finish(reader, sent.len())?)?;
