@@ -82,18 +82,28 @@ impl Segment {
         {
             return Ok(Some(batch));
         }
-        let mut is_first = true;
+        let (mut is_first, mut last_passed) = (true, None);
         let wanted = |batch: &BatchPosition| {
+            if batch.last_offset < offset {
+                last_passed = Some(*batch);
+            }
             // An entry points to the batch with its offset, unless that has been skipped.
             if std::mem::take(&mut is_first) && before > 0 && is_intact && batch.base_offset > offset {
                 return Err(IndexDamage);
             }
             Ok(batch.last_offset >= offset)
         };
-        match self.scan(u64::from(before), offset, waiting, wanted) {
+        let mut found = self.scan(u64::from(before), offset, waiting, wanted);
+        let is_gap = found.as_ref().is_ok_and(|found| found.is_none_or(|batch| batch.base_offset > offset));
+        let scan_from = |position| self.scan(position, offset, waiting, |batch| Ok(batch.last_offset >= offset));
+        // Whether the batch before a gap has a lowered offset shows only beside its own predecessor.
+        if let Some(first) = last_passed.filter(|batch| is_gap && before > 0 && batch.position == u64::from(before)) {
+            found = scan_from(self.indexed_before(first.base_offset, waiting)?);
+        }
+        match found {
             Err(ScanError::Index) => {
                 self.rebuild_index(waiting)?;
-                Ok(self.scan(0, offset, waiting, |batch| Ok(batch.last_offset >= offset))?)
+                Ok(scan_from(0)?)
             }
             other => Ok(other?),
         }
@@ -101,9 +111,13 @@ impl Segment {
 
     /// Returns the position of a batch that ends before `offset`, or 0. Blocks.
     pub(crate) fn position_before(&self, offset: Offset) -> io::Result<u64> {
+        self.indexed_before(offset, Waiting::ForDisk)
+    }
+
+    fn indexed_before(&self, offset: Offset, waiting: Waiting) -> io::Result<u64> {
         let last = offset.0.saturating_sub(self.base_offset.0).saturating_sub(1).clamp(0, RELATIVE_MAX);
         let last = u32::try_from(last).expect("31 bits fit");
-        let (position, _) = self.inner.read().index.positions_around(last, Waiting::ForDisk)?;
+        let (position, _) = self.inner.read().index.positions_around(last, waiting)?;
         Ok(position.into())
     }
 
