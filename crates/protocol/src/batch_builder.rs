@@ -20,6 +20,8 @@ pub struct BatchBuilder {
     attributes: i16,
     records: BytesMut,
     count: i32,
+    /// The offsets before the first record.
+    gap: i32,
 }
 
 impl Default for BatchBuilder {
@@ -40,6 +42,7 @@ impl BatchBuilder {
             attributes: compression.code(),
             records: BytesMut::new(),
             count: 0,
+            gap: 0,
         }
     }
 
@@ -61,6 +64,13 @@ impl BatchBuilder {
     #[must_use]
     pub fn transactional(mut self) -> Self {
         self.attributes |= ATTRIBUTE_TRANSACTIONAL;
+        self
+    }
+
+    /// Leaves so many offsets before the first record unused, as compaction does.
+    #[must_use]
+    pub(crate) fn after_gap(mut self, offsets: i32) -> Self {
+        self.gap = offsets;
         self
     }
 
@@ -87,7 +97,7 @@ impl BatchBuilder {
         let base = *self.base_timestamp.get_or_insert(timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let timestamp_delta = timestamp.wrapping_sub(base);
-        let offset_delta = i64::from(self.count);
+        let offset_delta = i64::from(self.gap + self.count);
         let header_count = i64::try_from(headers.len()).expect("the number of headers fits");
         let size = 1
             + varlong_size(timestamp_delta)
@@ -140,7 +150,7 @@ impl BatchBuilder {
                 magic: 2,
                 crc: 0,
                 attributes: self.attributes,
-                last_offset_delta: self.count - 1,
+                last_offset_delta: self.gap + self.count - 1,
                 base_timestamp: self.base_timestamp.unwrap_or(-1),
                 max_timestamp: self.max_timestamp,
                 producer_id,

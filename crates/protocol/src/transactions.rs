@@ -10,6 +10,8 @@ const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 /// The type of the control record with which a mirror ends. Kafka does not have it.
 pub const PRODUCER_RESET: i16 = 10000;
+/// The producer of placeholders. No cluster gives out this id.
+const NOBODY: i64 = i64::MAX;
 
 /// The end of a producer's transaction in a partition, written by the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,10 +26,14 @@ impl TransactionMarker {
     /// Builds a control batch with the marker. `timestamp` is in milliseconds.
     #[must_use]
     pub fn encode(&self, producer_id: i64, producer_epoch: i16, timestamp: i64) -> Bytes {
+        self.add_to(BatchBuilder::default().producer(producer_id, producer_epoch, -1), timestamp)
+    }
+
+    fn add_to(self, batch: BatchBuilder, timestamp: i64) -> Bytes {
         let kind = if self.is_commit { COMMIT } else { ABORT };
         let key = [VERSION.to_be_bytes(), kind.to_be_bytes()].concat();
         let value = [&VERSION.to_be_bytes()[..], &self.coordinator_epoch.to_be_bytes()].concat();
-        let mut batch = BatchBuilder::default().producer(producer_id, producer_epoch, -1).transactional().control();
+        let mut batch = batch.transactional().control();
         batch.record(timestamp, Some(&key), Some(&value), &[]);
         batch.build()
     }
@@ -61,6 +67,17 @@ pub fn encode_producer_reset(timestamp: i64) -> Bytes {
     batch.build()
 }
 
+/// Builds a batch that takes up `offsets` offsets, at least one, and has no effect. `timestamp` is in milliseconds.
+///
+/// It aborts a transaction that does not exist. A batch without records would be plainer, but it makes kafka-go start
+/// again near offset 0, and `@platformatic/kafka` stop.
+#[must_use]
+pub fn encode_placeholder(offsets: i32, timestamp: i64) -> Bytes {
+    let marker = TransactionMarker { is_commit: false, coordinator_epoch: 0 };
+    // Some clients continue after the last record, and not after the batch.
+    marker.add_to(BatchBuilder::default().producer(NOBODY, 0, -1).after_gap(offsets - 1), timestamp)
+}
+
 impl BatchHeader {
     /// Whether this batch of a topic clears the producer state. All other control batches of topics have a producer.
     #[must_use]
@@ -89,6 +106,18 @@ pub enum TransactionCheck {
 mod tests {
     use super::*;
     use crate::record_batch::crc_is_right;
+
+    #[test]
+    fn placeholder_has_its_marker_at_its_last_offset() {
+        for offsets in [1, 5, 1 << 30] {
+            let batch = encode_placeholder(offsets, 1000);
+            let header = BatchHeader::decode(&batch).unwrap();
+            assert!(crc_is_right(&batch) && !header.is_producer_reset());
+            assert_eq!(header.last_offset(), i64::from(offsets) - 1);
+            assert_eq!(records(&batch).unwrap()[0].offset, header.last_offset());
+            assert!(TransactionMarker::decode(&batch).is_some());
+        }
+    }
 
     #[test]
     fn markers_are_read_back() {

@@ -301,8 +301,8 @@ fn readers_pass_an_accepted_loss_at_the_end_of_the_log() {
         let lost = site.wait_for_loss(1).await;
         site.accept_loss(1, &lost, false).await.unwrap();
         let records = site.fetch(1, -1, EVENTS, 9, false).await.unwrap().records.unwrap();
-        let batches: Vec<_> = batch_headers(&records).map(|it| (it.base_offset, it.record_count)).collect();
-        assert_eq!(batches, [(10, 0)]);
+        let batches: Vec<_> = batch_headers(&records).map(|it| (it.base_offset, it.is_control())).collect();
+        assert_eq!(batches, [(10, true)]);
     });
 }
 

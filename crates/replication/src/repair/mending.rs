@@ -10,11 +10,10 @@ use std::time::Duration;
 use dohle_log::{DamageKind, DamagedSegment, RepairPlan, RepairStep, RepairedSegment};
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
-use dohle_protocol::compression::Compression;
 use dohle_protocol::messages::FetchRepairResponse;
-use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::record_filter::without_records;
-use dohle_protocol::transactions::TransactionCheck;
+use dohle_protocol::transactions::{TransactionCheck, encode_placeholder};
 use dohle_protocol::validation::ValidatedBatch;
 use dohle_seams::Backoff;
 use tokio::time::timeout;
@@ -397,7 +396,7 @@ impl Partition {
             "gave up damaged offsets, as an operator has decided or because all other replicas have a gap there"
         );
         if offsets.end >= self.reader().log_end_offset() {
-            self.append_empty_batch();
+            self.append_placeholder();
         }
         self.wake_watchers();
         self.note_damage();
@@ -405,11 +404,14 @@ impl Partition {
     }
 
     /// A reader only passes a gap when it gets the batch behind it. Has no effect unless this replica leads.
-    fn append_empty_batch(&self) {
-        let mut builder = BatchBuilder::new(Compression::None);
-        builder.record(self.environment.clock.now_ms(), None, None, &[]);
-        let header = BatchHeader::decode(&builder.build()).expect("built here");
-        let batch = ValidatedBatch::own(without_records(&header), TransactionCheck::Nothing).expect("built here");
+    fn append_placeholder(&self) {
+        let mut bytes = encode_placeholder(1, self.environment.clock.now_ms());
+        if self.topic_partition().topic.is_internal() {
+            // Kafka's transaction coordinator would try to parse the marker.
+            let header = BatchHeader::decode(&bytes).expect("built here");
+            bytes = without_records(&BatchHeader { attributes: 0, producer_id: -1, producer_epoch: -1, ..header });
+        }
+        let batch = ValidatedBatch::own(bytes, TransactionCheck::Nothing).expect("built here");
         self.enqueue_append(batch, RequiredAcks::Leader, &AppendCompletion::new(1), 0, None);
         self.drain_appends_of_others();
     }

@@ -1,5 +1,5 @@
-//! A client reads a mirror, whose batches have other leader epochs than its metadata, and passes the batch without
-//! records that fills a gap, and the control batch that resets the producers.
+//! A client reads a mirror, whose batches have other leader epochs than its metadata, and passes the marker that
+//! fills a gap, and the control batch that resets the producers.
 
 use std::fs;
 
@@ -57,18 +57,18 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
     sent.extend(writer.send_numbered(TOPIC, 0, "elected", 10)?);
     reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the election")?;
 
-    // As the manual says, these libraries do not pass a batch without records.
-    if !["kafka-go", "platformatic-kafka"].contains(&family.name()) {
-        skip_offsets(source, &writer, destination)?;
-    }
+    // As the manual says, this library takes every control record for an ordinary one.
+    let control_record = |offset, key: &str| {
+        let record = Record { partition: 0, offset, key: Some(key.to_owned()), value: "\0".repeat(6) };
+        (family.name() == "kafka-go").then_some(record)
+    };
+    skip_offsets(source, &writer, destination)?;
+    sent.extend(control_record(24, "\0\0\0\0"));
     sent.extend(writer.send_numbered(TOPIC, 0, "later", 5)?);
     reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the gap")?;
 
     destination.mirror("stop --force")?;
-    // As the manual says, this library takes every control record for an ordinary one.
-    if family.name() == "kafka-go" {
-        sent.push(Record { partition: 0, offset: 25, key: Some("\0\0\x27\x10".to_owned()), value: "\0".repeat(6) });
-    }
+    sent.extend(control_record(30, "\0\0\x27\x10"));
     sent.extend(destination.observer.send_numbered(TOPIC, 0, "stopped", 60 - sent.len())?);
     same("the records of the live reader", &sent, &finish(reader, sent.len())?)?;
     // This one gets the reset in the middle of a response.
