@@ -14,7 +14,12 @@ const BATCH_OFFSETS_MAX: i64 = 1 << 24;
 
 /// Whether compaction has removed records from this batch, or between `expected` and the batch.
 pub(crate) fn follows_gap(header: &BatchHeader, expected: Offset) -> bool {
-    header.base_offset > expected.0 || header.record_count <= header.last_offset_delta
+    header.base_offset > expected.0 || has_lost_records(header)
+}
+
+/// Whether compaction has removed records from this batch. A placeholder has never had more.
+fn has_lost_records(header: &BatchHeader) -> bool {
+    header.record_count <= header.last_offset_delta && !header.is_placeholder()
 }
 
 /// Whether a batch at `offset` may be too far away for the index of a segment that begins at `base_offset`.
@@ -45,8 +50,7 @@ pub fn has_gap(records: &[u8], fetch_offset: Offset) -> bool {
 /// leaves one, too.
 #[must_use]
 pub fn shows_compaction(records: &[u8]) -> bool {
-    batch_headers(records)
-        .any(|header| header.record_count <= header.last_offset_delta || header.delete_horizon_ms().is_some())
+    batch_headers(records).any(|header| has_lost_records(&header) || header.delete_horizon_ms().is_some())
 }
 
 /// A fetched batch behind a gap whose offset nothing confirms. No checksum covers that field.

@@ -30,3 +30,21 @@ impl PartitionLog {
         Some(bytes.into())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dohle_protocol::record_batch::BatchHeader;
+    use dohle_protocol::transactions::TransactionMarker;
+
+    use super::*;
+    use crate::producer_state::ProducerStates;
+
+    #[test]
+    fn placeholder_leaves_no_producer_and_is_no_sign_of_compaction() {
+        let batch = encode_placeholder(5, 1000);
+        assert!(!crate::has_gap(&batch, Offset(0)) && !crate::shows_compaction(&batch));
+        let mut producers = ProducerStates::default();
+        producers.update(&BatchHeader::decode(&batch).unwrap(), TransactionMarker::decode(&batch));
+        assert_eq!(producers, ProducerStates::default());
+    }
+}

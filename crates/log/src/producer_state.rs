@@ -291,6 +291,10 @@ impl ProducerStates {
 
     /// Records an appended or replayed batch. `marker` is that of a control batch.
     pub(crate) fn update(&mut self, header: &BatchHeader, marker: Option<TransactionMarker>) -> Update {
+        // Its producer would make the stop of a mirror write a control record.
+        if header.is_placeholder() {
+            return Update { before: None, aborted: None };
+        }
         let producer_id = ProducerId(header.producer_id);
         let (epoch, base_offset) = (ProducerEpoch(header.producer_epoch), Offset(header.base_offset));
         let before = self.producers.get(&producer_id).map(|entry| **entry);

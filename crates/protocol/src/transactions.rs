@@ -69,11 +69,11 @@ pub fn encode_producer_reset(timestamp: i64) -> Bytes {
 
 /// Builds a batch that takes up `offsets` offsets, at least one, and has no effect. `timestamp` is in milliseconds.
 ///
-/// It aborts a transaction that does not exist. A batch without records would be plainer, but it makes kafka-go start
-/// again near offset 0, and `@platformatic/kafka` stop.
+/// It commits a transaction that does not exist. A batch without records would be plainer, but it makes kafka-go start
+/// again near offset 0. `@platformatic/kafka` fails at an abort whose transaction is not listed.
 #[must_use]
 pub fn encode_placeholder(offsets: i32, timestamp: i64) -> Bytes {
-    let marker = TransactionMarker { is_commit: false, coordinator_epoch: 0 };
+    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
     // Some clients continue after the last record, and not after the batch.
     marker.add_to(BatchBuilder::default().producer(NOBODY, 0, -1).after_gap(offsets - 1), timestamp)
 }
@@ -83,6 +83,12 @@ impl BatchHeader {
     #[must_use]
     pub fn is_producer_reset(&self) -> bool {
         self.is_control() && !self.has_producer_id()
+    }
+
+    /// Whether this batch only [takes up offsets](encode_placeholder).
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        self.is_control() && self.producer_id == NOBODY
     }
 }
 
@@ -112,7 +118,7 @@ mod tests {
         for offsets in [1, 5, 1 << 30] {
             let batch = encode_placeholder(offsets, 1000);
             let header = BatchHeader::decode(&batch).unwrap();
-            assert!(crc_is_right(&batch) && !header.is_producer_reset());
+            assert!(crc_is_right(&batch) && header.is_placeholder() && !header.is_producer_reset());
             assert_eq!(header.last_offset(), i64::from(offsets) - 1);
             assert_eq!(records(&batch).unwrap()[0].offset, header.last_offset());
             assert!(TransactionMarker::decode(&batch).is_some());

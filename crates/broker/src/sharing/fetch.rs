@@ -363,7 +363,8 @@ impl ShareFetch {
             return Fetched::Nothing;
         }
         let batch = |&ListedBatch { base_offset, last_offset, is_aborted, has_data, .. }| LogBatch {
-            base_offset,
+            // The rest counts as a gap. A placeholder may have a billion offsets, and clients keep an entry for each.
+            base_offset: if has_data { base_offset } else { last_offset },
             last_offset,
             is_aborted,
             has_data,

@@ -16,19 +16,25 @@ func consumeOwnOffsets(play *driver.Play) error {
 	if err != nil {
 		return err
 	}
+	positions := map[int]int64{}
+	for _, partition := range partitions {
+		positions[partition.ID] = start
+	}
 	for _, part := range []string{"first", "second"} {
 		driver.Part(part)
 		for _, partition := range partitions {
-			reader, err := newReader(play, partition.ID, start)
+			reader, err := newReader(play, partition.ID, positions[partition.ID])
 			if err != nil {
 				return err
 			}
-			_, err = report(reader, count)
+			messages, err := report(reader, count)
 			if err := errors.Join(err, reader.Close()); err != nil {
 				return err
 			}
+			for _, message := range messages {
+				positions[partition.ID] = message.Offset + 1
+			}
 		}
-		start += int64(count)
 	}
 	for _, partition := range partitions {
 		for question, asked := range map[string]kafka.OffsetRequest{
