@@ -407,7 +407,9 @@ impl FetchOperation {
                 // It is unknown where the two logs diverge.
                 _ => return Err(out_of_range(offset, log_start_offset, end)),
             };
-            if epoch < last_fetched || epoch_end < offset {
+            // `@platformatic/kafka` sends the epoch of its metadata, which a mirror has not entered in its log.
+            let is_own_epoch = self.limits.follower.is_none() && last_fetched == current;
+            if (epoch < last_fetched && !is_own_epoch) || epoch_end < offset {
                 result.head.diverging_epoch = Some((epoch.0, epoch_end.0));
                 result.is_urgent = true;
                 return Ok(result);

@@ -63,9 +63,12 @@ fn read(family: &Family, source: &str, destination: &Destination) -> Result<()> 
         (family.name() == "kafka-go").then_some(record)
     };
     skip_offsets(source, &writer, destination)?;
-    sent.extend(control_record(24, "\0\0\0\0"));
-    sent.extend(writer.send_numbered(TOPIC, 0, "later", 5)?);
-    reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the gap")?;
+    sent.extend(control_record(24, "\0\0\0\x01"));
+    // One at a time, because a new leader epoch makes some clients fetch once without their last epoch.
+    for index in 0..5 {
+        sent.extend(writer.send_numbered(TOPIC, 0, &format!("later-{index}"), 1)?);
+        reader.wait_for_lines("received\t", sent.len(), PATIENCE).context("after the gap")?;
+    }
 
     destination.mirror("stop --force")?;
     sent.extend(control_record(30, "\0\0\x27\x10"));
