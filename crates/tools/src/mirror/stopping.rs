@@ -35,8 +35,12 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         } else {
             show_leftovers(admin, &before).await;
             show_groups(&before)?;
+            status = show_obstacles(&before);
         }
         show_resets(admin, &before).await;
+        if status == ExitCode::SUCCESS && !before.topics.is_empty() {
+            say(format!("These topics would stop for good: {}", named(before.topics.keys())))?;
+        }
         say("Nothing was changed.")?;
         return Ok(status);
     } else if options.force {
@@ -85,6 +89,16 @@ async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) {
         );
     }
     advise(admin, &mirror.name, &mirror.settings).await;
+}
+
+/// Names what a cut-over would wait for in vain, and returns the exit status of a dry run.
+fn show_obstacles(mirror: &MirrorDescription) -> ExitCode {
+    let paused = mirror.topics.iter().filter(|(_, topic)| topic.state == Some(MirrorState::Paused));
+    let paused = paused.map(|(name, _)| format!("{name} is paused."));
+    let failed = mirror.failures().map(|(topic, index, it)| format!("{topic}-{index} has failed. {}", it.message));
+    let obstacles: Vec<String> = mirror.source_problem.iter().cloned().chain(paused).chain(failed).collect();
+    obstacles.iter().for_each(|obstacle| tell(format!("error: No cut-over is possible now: {obstacle}")));
+    if obstacles.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Names the topics that get a control record. A partition that does not answer at once must not delay a failover.
