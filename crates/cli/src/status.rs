@@ -84,8 +84,11 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
         json["is_success"] = is_success.into();
         text = format!("{json:#}\n");
     }
-    // Ignore errors such as a closed pipe.
-    let _ = out.write_all(text.as_bytes());
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        // A program such as `head` has seen enough.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
+        written => written.context("cannot print the report")?,
+    }
     Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -231,7 +231,12 @@ impl Cluster {
     /// # Errors
     /// See [`open`](Self::open).
     pub async fn reach(&self) -> Result<(), ClientError> {
-        let connection = self.without_retries().operation("connect").take_connection(Route::Any).await?;
+        let cluster = self.without_retries().operation("connect");
+        if self.shared.bootstrap.len() > 1 {
+            // The first one may be a node that hangs.
+            cluster.prefer_quickest_bootstrap_address().await?;
+        }
+        let connection = cluster.take_connection(Route::Any).await?;
         self.return_connection(Route::Any, connection);
         Ok(())
     }

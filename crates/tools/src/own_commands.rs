@@ -64,7 +64,7 @@ pub(crate) fn finish(ended: Ended, rights: &str) -> ExitCode {
             Failure::text(format!("{} The command needs {rights}.", error.message()))
         }
         Failure::Client(ClientError::Unsupported(_)) => {
-            Failure::text("The brokers run Apache Kafka or an earlier release.")
+            Failure::text("The brokers run Apache Kafka or an earlier release, or the address is that of a controller.")
         }
         Failure::Client(error) => Failure::text(error.message()),
         other => other,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dohle_client::ClientError;
 use dohle_client::admin::{
-    BrokerCondition, ClusterClients, ClusterHealth, Finding, GroupLags, HeldPartition, Lag, OpenTransactions,
-    OutOfSyncReplicas, Rebalance, RemoteStorage, Subject, TieredLog,
+    BrokerCondition, ClusterClients, ClusterHealth, Finding, GroupLags, HeldPartition, HiddenPart, Lag,
+    OpenTransactions, OutOfSyncReplicas, Rebalance, RemoteStorage, Subject, TieredLog,
 };
 use serde_json::{Value, json};
 
@@ -90,8 +90,8 @@ pub(super) fn cluster(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, f
         })
     });
     let groups = cluster.brokers.iter().filter_map(|it| it.state.as_ref().ok()).flat_map(|own| own.groups.values());
-    let is_counted = cluster.silent_on_share_groups.is_empty() && !liveness.is_in_doubt();
     let share_groups = list(cluster.share_groups.values(), |it| {
+        let is_counted = cluster.has_all_deliveries(it);
         let is_measured = it.backlog >= 0 && it.unknown_partition_count == 0;
         json!({
             "group": it.group_id,
@@ -114,8 +114,8 @@ pub(super) fn cluster(cluster: &ClusterHealth, builds: &BTreeMap<i32, String>, f
         "partition_count": cluster.partitions.len(),
         "unknown_partition_count": cluster.unknown_partition_count(),
         "group_count": cluster.has_all_groups().then(|| groups.sum::<usize>()),
-        "share_groups": share_groups,
-        "mirrors": mirrors,
+        "share_groups": (!cluster.hidden.contains(&HiddenPart::ShareGroups)).then_some(share_groups),
+        "mirrors": (!cluster.hidden.contains(&HiddenPart::Mirrors)).then_some(mirrors),
         "findings": list(findings, finding),
         "hidden": list(&cluster.hidden, |part| json!(part.to_string())),
     })

@@ -184,13 +184,14 @@ fn share_groups(cluster: &ClusterHealth) -> String {
                 (amount((backlog > 0).then_some(backlog), is_partial), amount(oldest, is_partial || group.lacks_an_age))
             }
         };
+        let count = |count: i64| amount(Some(count), !cluster.has_all_deliveries(group));
         rows.push(vec![
             group.group_id.clone(),
             backlog,
             oldest,
-            group.in_flight.to_string(),
-            group.redeliveries.to_string(),
-            format!("{}{given_up}", group.dead_letters),
+            count(group.in_flight),
+            count(group.redeliveries),
+            count(group.dead_letters) + &given_up,
         ]);
     }
     if groups.len() > SHARE_GROUPS_MAX {
@@ -486,9 +487,9 @@ no problems
         );
         let expected = "
 SHARE GROUP  BACKLOG  OLDEST   IN FLIGHT  REDELIVERED  DEAD LETTERS
-workers      5        61 s     1          3            4, 2 given up
-mail         900      unknown  0          0            0
-new          unknown  unknown  0          0            0
+workers      5        61 s     >=1        >=3          >=4, 2 given up
+mail         900      unknown  >=0        >=0          >=0
+new          unknown  unknown  >=0        >=0          >=0
 the backlog of 1 share group is unknown in some partitions; `dohle status lag` says why
 
 note: workers: the record at offset 17 blocks jobs-0 [share-group-blocked]

@@ -205,7 +205,9 @@ fn rejoining_member(rebalances: &[Rebalance]) -> Option<(RebalanceMember, usize)
             returns.insert(client, (member, count + 1, has_kept_id || *former_id == member.id));
         }
     }
-    let suspects = returns.into_values().filter(|(_, count, has_kept_id)| *count > 1 || *has_kept_id);
+    let is_classic = |member: &RebalanceMember| member.id.starts_with(&format!("{}-", member.client_id));
+    let suspects =
+        returns.into_values().filter(|(it, count, has_kept_id)| *has_kept_id || (*count > 1 && is_classic(it)));
     suspects.map(|(member, count, _)| (member.clone(), count)).max_by_key(|(_, count)| *count)
 }
 

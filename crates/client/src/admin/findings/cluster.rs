@@ -1,5 +1,6 @@
 //! Derives the findings of a cluster from what its nodes have answered.
 
+use dohle_protocol::messages::describe_share_group_health_response::ShareGroupHealth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -183,6 +184,12 @@ impl ClusterHealth {
         };
         self.brokers.iter().all(|broker| has_listed(&broker.state))
             && self.partitions.iter().all(|it| it.leader.is_some() || it.topic != "__consumer_offsets")
+    }
+
+    /// Whether the leaders of all partitions have counted the deliveries to a share group.
+    #[must_use]
+    pub fn has_all_deliveries(&self, group: &ShareGroupHealth) -> bool {
+        self.silent_on_share_groups.is_empty() && !self.liveness().is_in_doubt() && group.unknown_partition_count == 0
     }
 
     /// The controller also places replicas on brokers that are fenced, but not on those that are cordoned.

@@ -78,7 +78,8 @@ fn figures(group: &Group<'_>, membership: Option<&Membership>, deliveries: Optio
             (ui::figure("Behind", lag_age(total, lag.is_age_estimated), source))
         }
         @if let Some(deliveries) = deliveries {
-            @let count = |count: i64| ui::at_least(usize::try_from(count).unwrap_or(0), deliveries.unanswered.is_empty());
+            @let is_complete = deliveries.unanswered.is_empty() && total.unknown_partition_count == total.uncommitted_partition_count;
+            @let count = |count: i64| ui::at_least(usize::try_from(count).unwrap_or(0), is_complete);
             (ui::figure("In flight", count(deliveries.in_flight), "held by members"))
             (ui::figure("Redeliveries", count(deliveries.redeliveries), "by current leaders"))
             (ui::figure("Dead letters", count(deliveries.dead_letters), "since the last start"))
