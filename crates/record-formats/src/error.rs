@@ -71,3 +71,13 @@ pub enum SchemaError {
     #[error("{0}")]
     Invalid(&'static str),
 }
+
+/// Why a JSON text is no value of a schema.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{path}{}{problem}", if path.is_empty() { "" } else { ": " })]
+pub struct EncodeError {
+    /// The field, such as `items[2].price`. It is empty if the problem concerns the whole value.
+    pub path: String,
+    /// What is wrong, such as `expected a string`.
+    pub problem: String,
+}

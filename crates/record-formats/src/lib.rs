@@ -27,7 +27,7 @@ mod tests;
 mod varint;
 
 pub use decoding::{Decoded, decode};
-pub use error::{FormatError, SchemaError};
+pub use error::{EncodeError, FormatError, SchemaError};
 pub use format::Format;
 pub use framing::SchemaId;
 pub use payload::{Header, Part, Payload};
