@@ -3,7 +3,7 @@
 use super::model::{Declaration, Properties, Type};
 use crate::json::Json;
 
-/// The attributes of a valid logical type, which precede the other properties. A decimal gets its implied scale.
+/// The attributes of a valid logical type, which precede the other properties.
 pub(super) fn attributes(declaration: &Declaration) -> Properties {
     let Some(name) = declaration.property("logicalType").and_then(Json::as_str) else { return Vec::new() };
     let mut attributes = vec![("logicalType".to_owned(), Json::from(name))];
@@ -11,7 +11,9 @@ pub(super) fn attributes(declaration: &Declaration) -> Properties {
         ("decimal", _) => {
             let Some((precision, scale)) = decimal(declaration) else { return Vec::new() };
             attributes.push(("precision".to_owned(), Json::Number(precision.to_string())));
-            attributes.push(("scale".to_owned(), Json::Number(scale.to_string())));
+            if scale != 0 {
+                attributes.push(("scale".to_owned(), Json::Number(scale.to_string())));
+            }
         }
         ("uuid", Type::String)
         | ("date" | "time-millis", Type::Int)

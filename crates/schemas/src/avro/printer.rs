@@ -95,7 +95,7 @@ impl<'a> Printer<'a> {
         if namespace != enclosing {
             members.push(member("namespace", namespace));
         }
-        members.extend(self.doc(declaration.doc.as_deref()));
+        members.extend(self.type_doc(declaration.doc.as_deref()));
         match &declaration.kind {
             Type::Record(record) => {
                 let fields = record.fields.iter().map(|it| self.field(it, namespace)).collect();
@@ -125,7 +125,7 @@ impl<'a> Printer<'a> {
     fn field(&mut self, field: &Field, namespace: &str) -> Json {
         let field_type = self.declaration(field.type_index, namespace);
         let mut members = vec![member("name", field.name.as_str()), member("type", field_type)];
-        members.extend(self.doc(field.doc.as_deref()));
+        members.extend(field.doc.as_deref().map(|it| member("doc", it)));
         members.extend(self.default(field).map(|it| member("default", it)));
         members.extend(field.order.map(|it| member("order", it)));
         members.extend(self.aliases(&field.aliases, str::to_owned));
@@ -133,7 +133,8 @@ impl<'a> Printer<'a> {
         Json::Object(members)
     }
 
-    fn doc(&self, doc: Option<&str>) -> Option<(String, Json)> {
+    /// The normalised text drops an empty doc of a type, but not that of a field.
+    fn type_doc(&self, doc: Option<&str>) -> Option<(String, Json)> {
         let is_dropped = self.form == Form::Normalized && doc == Some("");
         doc.filter(|_| !is_dropped).map(|it| member("doc", it))
     }
