@@ -1,10 +1,12 @@
 //! A schema of Avro, Protobuf or JSON Schema, a schema that it refers to, the header that names it, and a value. The
-//! input is a byte for the type of the schema, and these four with a separator between them.
+//! input is a byte for the type of the schema, and these four with a separator between them. The schema is also
+//! parsed, printed and compared as a registry does it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dohle_record_formats::{Decoded, Format, Part, Payload, Schema, SchemaLookup, SchemaType};
+use dohle_record_formats::{Decoded, Format, Part, Payload, Reference, Schema, SchemaLookup, SchemaType};
+use dohle_schemas::{Effort, SchemaError, Strictness};
 use serde_json::Value;
 
 use crate::record_formats::check;
@@ -16,6 +18,31 @@ const PROTOBUF_SOURCE: u8 = 1;
 /// The input has the descriptor without its Base64, so that mutations keep that valid.
 const PROTOBUF_DESCRIPTOR: u8 = 2;
 const JSON: u8 = 3;
+/// What the recorded Protobuf schemas import. Avro ignores the name of a reference.
+const REFERENCE_NAME: &str = "shop/customer.proto";
+
+/// Checks that the printed texts are stable, and that a new schema reads itself.
+fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>], strictness: Strictness) {
+    let parse = |text: &str| dohle_schemas::Schema::parse(schema_type, text, references, strictness);
+    let Ok(schema) = parse(text) else { return };
+    for print in [dohle_schemas::Schema::canonical_text, dohle_schemas::Schema::normalized_text] {
+        let printed = print(&schema);
+        match parse(&printed) {
+            Ok(again) => assert_eq!(print(&again), printed),
+            // A printed text can be longer than its source.
+            Err(SchemaError::TooLarge { .. }) => {}
+            Err(error) => panic!("{error} in the printed text {printed}"),
+        }
+    }
+    std::hint::black_box(schema.lookup_text());
+    // A comparison may reach its limit, and a stored schema may contradict itself, as with two fields of one name.
+    let faults = schema.incompatibilities(&schema, &mut Effort::default()).unwrap_or_default();
+    if strictness == Strictness::New {
+        // As in Java, an Avro field whose alias names another field cannot read its own record.
+        let is_ambiguous = faults.iter().any(|fault| fault.kind == "AMBIGUOUS_FIELD_ALIAS");
+        assert!(faults.is_empty() || is_ambiguous, "{faults:?}");
+    }
+}
 
 fn decoded(data: &[u8]) -> Option<Decoded> {
     let (&kind, rest) = data.split_first()?;
@@ -30,8 +57,13 @@ fn decoded(data: &[u8]) -> Option<Decoded> {
         PROTOBUF_SOURCE | PROTOBUF_DESCRIPTOR => SchemaType::Protobuf,
         _ => SchemaType::Json,
     };
-    let references = Vec::from_iter((!reference.is_empty()).then(|| text(reference)));
-    let schema = Schema::parse(schema_type, &text(schema), &references).ok()?;
+    let (schema, reference) = (text(schema), text(reference));
+    let references =
+        Vec::from_iter((!reference.is_empty()).then_some(Reference { name: REFERENCE_NAME, text: &reference }));
+    for strictness in [Strictness::New, Strictness::Stored] {
+        check_model(schema_type, &schema, &references, strictness);
+    }
+    let schema = Schema::parse(schema_type, &schema, &references).ok()?;
     let headers = [("__value_schema_id".to_owned(), (!header.is_empty()).then(|| Bytes::copy_from_slice(header)))];
     let value = Bytes::copy_from_slice(value);
     let payload = Payload { part: Part::Value, topic: "topic", key: None, value: Some(&value), headers: &headers };

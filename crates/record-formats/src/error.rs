@@ -49,10 +49,7 @@ pub enum FormatError {
 
 /// Why the text of a schema cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum SchemaError {
-    /// An Avro schema is no JSON.
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
+pub(crate) enum SchemaError {
     /// A Protobuf schema has a syntax error.
     #[error("expected {expected} in line {line}")]
     Syntax {
@@ -64,9 +61,6 @@ pub enum SchemaError {
     /// A serialized descriptor of Protobuf is malformed.
     #[error(transparent)]
     Descriptor(#[from] FormatError),
-    /// Neither the schema nor its references define the type with this name.
-    #[error("the type {0:.200} is not defined")]
-    UndefinedType(String),
     /// The schema breaks a rule of its language, or exceeds a limit.
     #[error("{0}")]
     Invalid(&'static str),
@@ -80,4 +74,10 @@ pub struct EncodeError {
     pub path: String,
     /// What is wrong, such as `expected a string`.
     pub problem: String,
+}
+
+impl EncodeError {
+    pub(crate) fn of_whole_value(problem: String) -> Self {
+        Self { path: String::new(), problem }
+    }
 }

@@ -6,7 +6,7 @@
 //! say.
 //!
 //! The crate fetches nothing. If [`Payload::schema_id`] names a schema, the caller gets it from the registry and passes
-//! it in.
+//! it in. With that, [`Schema::encode`] also turns the JSON of a value back into a payload.
 
 mod avro;
 mod decoding;
@@ -27,9 +27,10 @@ mod tests;
 mod varint;
 
 pub use decoding::{Decoded, decode};
-pub use error::{EncodeError, FormatError, SchemaError};
+pub use dohle_schemas::{Reference, SchemaError, SchemaType};
+pub use error::{EncodeError, FormatError};
 pub use format::Format;
 pub use framing::SchemaId;
 pub use payload::{Header, Part, Payload};
 pub use protobuf::wire::{Entry as ProtobufField, Value as ProtobufValue, entries as protobuf_fields};
-pub use schema::{Schema, SchemaLookup, SchemaType};
+pub use schema::{Schema, SchemaLookup};

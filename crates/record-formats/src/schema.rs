@@ -1,28 +1,15 @@
 //! The schemas of a registry.
 
-use crate::error::SchemaError;
+use dohle_schemas::json::Json;
+pub(crate) use dohle_schemas::limits::{DECLARATIONS_MAX, NAME_BYTES_MAX};
+use dohle_schemas::{Reference, SchemaError, SchemaType, Strictness, json_schema};
+
+use crate::error::EncodeError;
 use crate::framing::Frame;
 use crate::output::{Output, Written};
 use crate::{avro, json, protobuf};
 
-/// The most types, fields and symbols of a schema with its references.
-pub(crate) const DECLARATIONS_MAX: usize = 50_000;
-/// The longest name of a type with its namespace. Without a limit, short names in a long namespace would take quadratic
-/// memory.
-pub(crate) const NAME_BYTES_MAX: usize = 512;
-
-/// The language of a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SchemaType {
-    /// Avro.
-    Avro,
-    /// Protobuf: the text of a `.proto` file, or its serialized descriptor in Base64.
-    Protobuf,
-    /// JSON Schema. Payloads are not validated against it.
-    Json,
-}
-
-/// A schema that is ready for decoding.
+/// A schema that is ready for decoding and encoding.
 #[derive(Debug)]
 pub struct Schema(Parsed);
 
@@ -30,7 +17,8 @@ pub struct Schema(Parsed);
 enum Parsed {
     Avro(avro::Schema),
     Protobuf(protobuf::Schema),
-    Json,
+    /// Only encoding needs the schema, since the payloads are readable as they are.
+    Json(Result<json_schema::Schema, SchemaError>),
 }
 
 /// What the registry has said about the [id in a payload](crate::Payload::schema_id).
@@ -49,24 +37,55 @@ pub enum SchemaLookup<'a> {
 }
 
 impl Schema {
-    /// Reads a schema with the texts of all its direct and indirect references, in any order.
+    /// Reads a schema that a registry has stored. `references` has the direct and the indirect ones, each behind those
+    /// that it uses.
     ///
     /// # Errors
-    /// If a text is malformed or too large, or if an Avro type is missing. Messages of a missing Protobuf type are
-    /// decoded without it, because registries leave out the files that they take for built in.
-    pub fn parse(schema_type: SchemaType, text: &str, references: &[String]) -> Result<Self, SchemaError> {
-        Ok(Self(match schema_type {
-            SchemaType::Avro => Parsed::Avro(avro::Schema::parse(text, references)?),
-            SchemaType::Protobuf => Parsed::Protobuf(protobuf::Schema::parse(text, references)?),
-            SchemaType::Json => Parsed::Json,
+    /// If a text of Avro or Protobuf is malformed or too large, or if an Avro type is missing. Messages of a missing
+    /// Protobuf type are decoded without it, because registries leave out the files that they take for built in. The
+    /// faults of a JSON Schema only keep it from [encoding](Self::encode).
+    pub fn parse(schema_type: SchemaType, text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
+        if schema_type == SchemaType::Protobuf {
+            let texts: Vec<String> = references.iter().map(|it| it.text.to_owned()).collect();
+            let schema = protobuf::Schema::parse(text, &texts).map_err(|it| SchemaError::Invalid(it.to_string()))?;
+            return Ok(Self(Parsed::Protobuf(schema)));
+        }
+        Ok(Self(match dohle_schemas::Schema::parse(schema_type, text, references, Strictness::Stored) {
+            Ok(dohle_schemas::Schema::Avro(model)) => Parsed::Avro(avro::Schema::new(model)),
+            Ok(dohle_schemas::Schema::Protobuf(_)) => unreachable!("Protobuf has a parser of its own"),
+            Ok(dohle_schemas::Schema::Json(schema)) => Parsed::Json(Ok(schema)),
+            Err(error) if schema_type == SchemaType::Json => Parsed::Json(Err(error)),
+            Err(error) => return Err(error),
         }))
+    }
+
+    /// The payload for a value, as Confluent's serializers frame it: a zero byte and `id` come first.
+    ///
+    /// The value is JSON in the form that [`decode`](crate::decode) gives. Avro fields with a default may be left out.
+    /// `message_name` chooses a message of a Protobuf schema in place of the first one.
+    ///
+    /// # Errors
+    /// If the text is no JSON or no value of the schema, if it is nested too deeply, or if a schema that is not
+    /// Protobuf gets a `message_name`. The defaults of an Avro value can make it too large, at 64 MiB.
+    pub fn encode(&self, id: u32, json_text: &str, message_name: Option<&str>) -> Result<Vec<u8>, EncodeError> {
+        let value = parse_value(json_text)?;
+        let body = match (&self.0, message_name) {
+            (Parsed::Protobuf(_), _) => Err(EncodeError::of_whole_value("Protobuf cannot be encoded".to_owned())),
+            (_, Some(_)) => Err(EncodeError::of_whole_value("only a Protobuf schema has messages".to_owned())),
+            (Parsed::Avro(schema), None) => avro::encode(schema, &value),
+            (Parsed::Json(Ok(schema)), None) => encode_json(schema, &value),
+            (Parsed::Json(Err(error)), None) => {
+                Err(EncodeError::of_whole_value(format!("the schema cannot be used: {error}")))
+            }
+        }?;
+        Ok([&[0][..], &id.to_be_bytes(), &body].concat())
     }
 
     pub(crate) fn label(&self) -> &'static str {
         match self.0 {
             Parsed::Avro(_) => "Avro",
             Parsed::Protobuf(_) => "Protobuf",
-            Parsed::Json => "JSON Schema",
+            Parsed::Json(_) => "JSON Schema",
         }
     }
 
@@ -77,11 +96,26 @@ impl Schema {
                 let (indexes, message) = frame.protobuf_message()?;
                 protobuf::write(schema, &indexes, message, output)
             }
-            Parsed::Json => {
+            Parsed::Json(_) => {
                 let text = str::from_utf8(frame.body)?;
                 json::validate(text)?;
                 output.push(text)
             }
         }
     }
+}
+
+fn parse_value(text: &str) -> Result<Json, EncodeError> {
+    Json::parse(text).map_err(|error| {
+        EncodeError::of_whole_value(match error {
+            SchemaError::TooLarge { limit, unit } => format!("the value has more than {limit} {unit}"),
+            _ => format!("the value is no JSON: {error}"),
+        })
+    })
+}
+
+fn encode_json(schema: &json_schema::Schema, value: &Json) -> Result<Vec<u8>, EncodeError> {
+    schema.validate(value).map_err(EncodeError::of_whole_value)?;
+    // The text may have comments and repeated members, so the payload is printed from the value that was checked.
+    Ok(value.to_string().into_bytes())
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::{Decoded, Format, Header, Part, Payload, Schema, SchemaId, SchemaLookup, SchemaType, decode};
+use crate::{Decoded, Format, Header, Part, Payload, Reference, Schema, SchemaId, SchemaLookup, SchemaType, decode};
 
 /// Precedes a payload of the schema with the id 1.
 const PREFIX: &[u8] = b"\0\0\0\0\x01";
@@ -138,16 +138,18 @@ fn recorded_schema(registry: &Value, id: SchemaId, form: &str) -> Schema {
     let kind = if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" };
     let text = |entry: &Value| entry.get(form).unwrap_or(&entry["schema"]).as_str().unwrap().to_owned();
     let entry = &registry[format!("/schemas/{kind}/{id}")];
-    let references = entry["references"].as_array().into_iter().flatten().map(|reference| {
+    let named_texts = entry["references"].as_array().into_iter().flatten().map(|reference| {
         let subject = reference["subject"].as_str().unwrap().replace('/', "%2F");
-        text(&registry[format!("/subjects/{subject}/versions/1")])
+        (reference["name"].as_str().unwrap(), text(&registry[format!("/subjects/{subject}/versions/1")]))
     });
+    let named_texts: Vec<_> = named_texts.collect();
+    let references: Vec<_> = named_texts.iter().map(|(name, text)| Reference { name, text }).collect();
     let schema_type = match entry["schemaType"].as_str() {
         None => SchemaType::Avro,
         Some("PROTOBUF") => SchemaType::Protobuf,
         Some(_) => SchemaType::Json,
     };
-    Schema::parse(schema_type, &text(entry), &references.collect::<Vec<_>>()).unwrap()
+    Schema::parse(schema_type, &text(entry), &references).unwrap()
 }
 
 #[test]
@@ -170,6 +172,35 @@ fn records_of_confluent_kafka_are_decoded() {
 }
 
 #[test]
+fn the_text_of_a_record_of_confluent_kafka_is_encoded_to_its_bytes() {
+    let recording: Value = serde_json::from_str(include_str!("../tests/confluent-kafka.json")).unwrap();
+    for name in ["avro", "avro-bytes"] {
+        let record = recording["records"].as_array().unwrap().iter().find(|it| it["name"] == name).unwrap();
+        let bytes = hex::decode(record["value"].as_str().unwrap()).unwrap();
+        let id = u32::from_be_bytes(bytes[1..5].try_into().unwrap());
+        let schema = recorded_schema(&recording["registry"], SchemaId::Id(id), "schema");
+        assert_eq!(schema.encode(id, record["text"].as_str().unwrap(), None), Ok(bytes), "{name}");
+    }
+}
+
+#[test]
+fn a_json_schema_checks_what_is_encoded() {
+    let schema = Schema::parse(SchemaType::Json, r#"{"properties":{"price":{"type":"number"}}}"#, &[]).unwrap();
+    assert_eq!(schema.encode(1, r#"{ "price": 1.10 }"#, None).unwrap(), [PREFIX, br#"{"price":1.10}"#].concat());
+    let error = |text, message_name| schema.encode(1, text, message_name).unwrap_err().to_string();
+    assert!(error(r#"{"price":"1"}"#, None).contains("price"));
+    assert_eq!(error("[", None), "the value is no JSON: expected a JSON value in line 1, column 2");
+    assert_eq!(error("{}", Some("Order")), "only a Protobuf schema has messages");
+}
+
+#[test]
+fn a_broken_json_schema_shows_its_records_and_encodes_none() {
+    assert_eq!(shown(with_schema(SchemaType::Json, "{", b"[1]")), "[1]");
+    let error = Schema::parse(SchemaType::Json, "{", &[]).unwrap().encode(1, "[1]", None).unwrap_err();
+    assert!(error.problem.starts_with("the schema cannot be used: expected"), "{error}");
+}
+
+#[test]
 fn avro_follows_its_specification() {
     let cases: [(&str, &[u8], &str); 6] = [
         (r#"{"type":"array","items":"int"}"#, b"\x03\x04\x02\x04\x02\x06\0", "[1,2,3]"),
@@ -183,7 +214,7 @@ fn avro_follows_its_specification() {
         assert_eq!(shown(with_schema(SchemaType::Avro, schema, body)), text);
     }
     let missing = Schema::parse(SchemaType::Avro, r#"["null","Order"]"#, &[]).unwrap_err();
-    assert_eq!(missing.to_string(), "the type Order is not defined");
+    assert_eq!(missing.to_string(), "the type Order is not defined, neither in the schema nor in its references");
 }
 
 #[test]

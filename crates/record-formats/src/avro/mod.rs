@@ -1,10 +1,16 @@
-//! Reads Avro's binary encoding with the schema of its writer.
+//! Converts between Avro's binary encoding and JSON, with the schema of the writer.
 //!
 //! A few bytes of Avro can stand for billions of values, and libraries build all values before they return one. This
 //! reader writes each value as it goes, and stops at the limit of the text.
 
-mod schema;
+mod decimal;
+mod encoder;
+mod presentation;
+mod temporal;
+#[cfg(test)]
+mod tests;
 mod values;
 
-pub(crate) use schema::Schema;
+pub(crate) use encoder::encode;
+pub(crate) use presentation::Schema;
 pub(crate) use values::write;
