@@ -204,7 +204,7 @@ impl<'a> Encoder<'a> {
         self.default(field.type_index, default, depth)
     }
 
-    /// A schema writes its defaults in another way than the decoder: without Base64, logical types or names of branches.
+    /// Unlike the decoder, a schema writes its defaults without Base64, logical types or the names of branches.
     fn default(&mut self, index: usize, default: &'a DefaultValue, depth: usize) -> Encoded {
         self.step(depth)?;
         let kind = self.schema.get(index).0;

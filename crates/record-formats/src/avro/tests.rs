@@ -86,7 +86,8 @@ fn any_decimal_keeps_its_bytes() {
 fn defaults_are_filled_in() {
     let schema = record(
         r"{'name':'a','type':'bytes','default':'\u00ff'}, {'name':'b','type':['null','int','string'],'default':'x'},
-        {'name':'c','type':{'type':'int','logicalType':'date'},'default':1}, {'name':'d','type':'float','default':'NaN'},
+        {'name':'c','type':{'type':'int','logicalType':'date'},'default':1},
+        {'name':'d','type':'float','default':'NaN'},
         {'name':'e','default':[{'g':{'k':2}}],'type':{'type':'array','items':{'type':'record','name':'I','fields':[
             {'name':'f','type':{'type':'enum','name':'E','symbols':['A','B']},'default':'B'},
             {'name':'g','type':{'type':'map','values':'double'}}]}}}",

@@ -9,8 +9,8 @@ pub(crate) type Members = Vec<(String, Json)>;
 pub(crate) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 pub(crate) const NAMESPACES: [&str; 5] = ["", "shop", "shop.people", "other", "with-dash"];
 /// Values of properties, and defaults that seldom fit.
-pub(crate) const VALUES: &str = r#"[null, true, 0, -0, 7, 4294967296, 1.0, 1.50, 1e2, 2.5E-7, 12345678.9, "", "x", "1.5",
-    "ü\n\u001f/\ud83d\ude00", [], [2, 1.10], {}, {"z": 1, "a": {"y": [{"c": 1, "b": 2}], "b": null}}]"#;
+pub(crate) const VALUES: &str = r#"[null, true, 0, -0, 7, 4294967296, 1.0, 1.50, 1e2, 2.5E-7, 12345678.9, "", "x",
+    "1.5", "ü\n\u001f/\ud83d\ude00", [], [2, 1.10], {}, {"z": 1, "a": {"y": [{"c": 1, "b": 2}], "b": null}}]"#;
 const LOGICAL_TYPES: &str = r#"[
     {"type": "int", "logicalType": "date"}, {"type": "long", "logicalType": "date"},
     {"type": "int", "logicalType": "time-millis"}, {"type": "long", "logicalType": "time-micros"},
