@@ -1,29 +1,95 @@
-//! Protobuf.
+//! Protobuf: `.proto` files of proto2, proto3 and the editions, as text or as a `FileDescriptorProto` in Base64.
+//!
+//! Both forms are read into the same declarations, whose names are then resolved. So either form can be written from
+//! the other one.
 
+mod built_in;
+mod compatibility;
+mod constant;
+mod descriptor_reader;
+mod descriptor_writer;
+mod indexes;
+mod linker;
+mod model;
+mod names;
+mod option_printer;
+mod option_source;
+mod options;
+mod printer;
+mod source;
+mod tokens;
+mod types;
+mod validation;
+pub mod wire;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+pub use model::{Enum, Field, Message, Schema};
+pub use names::camel_case;
+pub use types::Type;
+
+use self::model::OWN_FILE;
+use self::printer::Style;
+use crate::limits::TEXT_BYTES_MAX;
 use crate::{Effort, Incompatibility, Reference, SchemaError, Strictness, TooComplex};
 
-/// A schema with its references.
-#[derive(Debug)]
-pub struct Schema(String);
-
 impl Schema {
-    pub(crate) fn parse(text: &str, _: &[Reference<'_>], _: Strictness) -> Result<Self, SchemaError> {
-        Ok(Self(crate::json::Json::parse(text)?.to_string()))
+    pub(crate) fn parse(text: &str, references: &[Reference<'_>], strictness: Strictness) -> Result<Self, SchemaError> {
+        if text.trim().is_empty() && strictness == Strictness::New {
+            return Err(SchemaError::Invalid("the schema is empty".to_owned()));
+        }
+        let schema = linker::link(text, references, strictness)?;
+        if strictness == Strictness::New {
+            validation::check(&schema)?;
+            schema.check_printed_texts()?;
+        }
+        Ok(schema)
+    }
+
+    /// A registry stores a printed text, and must be able to read it again. But that may be longer than the original,
+    /// and a descriptor may use a keyword as a name.
+    fn check_printed_texts(&self) -> Result<(), SchemaError> {
+        for text in [self.canonical_text(), self.normalized_text()] {
+            if text.len() > TEXT_BYTES_MAX {
+                return Err(SchemaError::TooLarge { limit: TEXT_BYTES_MAX, unit: "bytes when it is printed" });
+            }
+            source::parse(&mut Self::default(), &text)
+                .map_err(|error| SchemaError::Invalid(format!("the schema cannot be printed as text: {error}")))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn canonical_text(&self) -> String {
-        self.0.clone()
+        printer::print(self, OWN_FILE, Style::Canonical)
     }
 
     pub(crate) fn normalized_text(&self) -> String {
-        self.0.clone()
+        printer::print(self, OWN_FILE, Style::Normalized)
     }
 
     pub(crate) fn lookup_text(&self) -> String {
-        self.0.clone()
+        // Some clients register Google's files as references, and others rely on the built-in ones.
+        let is_referenced = |file: &usize| built_in::text(&self.files[*file].name).is_none();
+        let mut references: Vec<usize> = (OWN_FILE + 1..self.files.len()).filter(is_referenced).collect();
+        references.sort_by_key(|file| &self.files[*file].name);
+        let texts = [OWN_FILE].into_iter().chain(references).map(|file| printer::print(self, file, Style::Lookup));
+        texts.collect::<Vec<_>>().join("\0")
     }
 
-    pub(crate) fn incompatibilities(&self, _: &Self, effort: &mut Effort) -> Result<Vec<Incompatibility>, TooComplex> {
-        effort.step(0).map(|()| Vec::new())
+    /// The `FileDescriptorProto` in Base64, which clients ask for with `format=serialized`.
+    ///
+    /// A stored schema may have options whose declarations are missing. They have no number, and are left out.
+    #[must_use]
+    pub fn serialized(&self) -> String {
+        STANDARD.encode(descriptor_writer::write(self))
+    }
+
+    pub(crate) fn incompatibilities(
+        &self,
+        writer: &Self,
+        effort: &mut Effort,
+    ) -> Result<Vec<Incompatibility>, TooComplex> {
+        compatibility::compare(self, writer, effort)
     }
 }

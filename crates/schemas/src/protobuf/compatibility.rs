@@ -1,0 +1,223 @@
+//! Whether one schema reads the messages of another one, by the rules of Confluent's registry.
+//!
+//! Messages match by name, and fields by number. The names of fields, the values of enums, options, services and
+//! reservations do not matter.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+
+use super::model::{Field, Message, OWN_FILE, Schema, Scope};
+use super::names::{joined, simple};
+use super::types::Type;
+use crate::limits::INCOMPATIBILITIES_MAX;
+use crate::{Effort, Incompatibility, TooComplex};
+
+const NEW_NUMBER: &str = "Keep the field as it was, or reserve its number and add a field with a new one.";
+
+pub(super) fn compare(
+    reader: &Schema,
+    writer: &Schema,
+    effort: &mut Effort,
+) -> Result<Vec<Incompatibility>, TooComplex> {
+    let mut comparison =
+        Comparison { reader, writer, effort, pending: VecDeque::new(), met: HashSet::new(), found: Vec::new() };
+    comparison.files()?;
+    // A queue takes the place of recursion, because a chain of messages may be as long as the schema.
+    while let Some((reader_id, writer_id)) = comparison.pending.pop_front() {
+        if comparison.found.len() == INCOMPATIBILITIES_MAX {
+            break;
+        }
+        comparison.messages(&reader.messages[reader_id], &writer.messages[writer_id])?;
+    }
+    Ok(comparison.found)
+}
+
+/// The name of a message without its package.
+fn local_name<'a>(schema: &Schema, message: &'a Message) -> &'a str {
+    message.full_name[schema.files[message.file].package.len()..].trim_start_matches('.')
+}
+
+/// The same for all scalar types that can replace each other.
+fn scalar_group(kind: Type) -> Type {
+    match kind {
+        Type::Int64 | Type::Uint32 | Type::Uint64 | Type::Bool | Type::Enum(_) => Type::Int32,
+        Type::Sint64 => Type::Sint32,
+        Type::Sfixed32 => Type::Fixed32,
+        Type::Sfixed64 => Type::Fixed64,
+        Type::Bytes => Type::String,
+        other => other,
+    }
+}
+
+fn map_entry<'a>(schema: &'a Schema, field: &Field) -> Option<&'a Message> {
+    schema.message_of(field.kind).filter(|it| it.is_map_entry)
+}
+
+fn type_text(schema: &Schema, field: &Field) -> String {
+    let name = |field: &Field| schema.full_name_of(field.kind).unwrap_or(&field.type_name).to_owned();
+    let Some(entry) = map_entry(schema, field) else { return name(field) };
+    let [key, value] = [1, 2].map(|number| entry.field(number).map(name).unwrap_or_default());
+    format!("map<{key}, {value}>")
+}
+
+struct Comparison<'a> {
+    reader: &'a Schema,
+    writer: &'a Schema,
+    effort: &'a mut Effort,
+    /// The ids of a reader's and a writer's message.
+    pending: VecDeque<(usize, usize)>,
+    met: HashSet<(usize, usize)>,
+    found: Vec<Incompatibility>,
+}
+
+impl Comparison<'_> {
+    fn report(&mut self, kind: &'static str, path: &str, problem: String, remedy: &str) {
+        if self.found.len() < INCOMPATIBILITIES_MAX {
+            self.found.push(Incompatibility { kind, path: path.to_owned(), problem, remedy: remedy.to_owned() });
+        }
+    }
+
+    fn enqueue(&mut self, reader_id: usize, writer_id: usize) {
+        if self.met.insert((reader_id, writer_id)) {
+            self.pending.push_back((reader_id, writer_id));
+        }
+    }
+
+    fn files(&mut self) -> Result<(), TooComplex> {
+        let (reader, writer) = (&self.reader.files[OWN_FILE], &self.writer.files[OWN_FILE]);
+        if reader.package != writer.package {
+            let problem =
+                format!("The reader has the package \"{}\", and the writer \"{}\".", reader.package, writer.package);
+            self.report("PACKAGE_CHANGED", "package", problem, "Keep the package, or use another subject.");
+        }
+        self.scopes(&reader.scope, &writer.scope)
+    }
+
+    fn scopes(&mut self, reader: &Scope, writer: &Scope) -> Result<(), TooComplex> {
+        let mut by_name = HashMap::new();
+        for id in &reader.messages {
+            self.effort.step(0)?;
+            by_name.insert(simple(&self.reader.messages[*id].full_name), *id);
+        }
+        for writer_id in &writer.messages {
+            self.effort.step(0)?;
+            let message = &self.writer.messages[*writer_id];
+            // Entries are compared with their fields, whose names may change.
+            if message.is_map_entry {
+                continue;
+            }
+            if let Some(reader_id) = by_name.get(simple(&message.full_name)) {
+                self.enqueue(*reader_id, *writer_id);
+            } else {
+                let path = local_name(self.writer, message);
+                let problem = format!("The writer has the message {path}, and the reader lacks it.");
+                self.report("MESSAGE_REMOVED", path, problem, "Keep the message in both, even if nothing uses it.");
+            }
+        }
+        Ok(())
+    }
+
+    fn messages(&mut self, reader: &Message, writer: &Message) -> Result<(), TooComplex> {
+        let name = local_name(self.reader, reader);
+        for field in &reader.fields {
+            self.effort.step(0)?;
+            let path = joined(name, &field.name);
+            if let Some(written) = writer.field(field.number) {
+                self.fields(&path, field, written);
+            } else if field.is_required {
+                let problem = format!("The reader requires the field {}, and the writer lacks it.", field.number);
+                self.report("REQUIRED_FIELD_ADDED", &path, problem, "Make the field optional, or have it in both.");
+            }
+        }
+        self.missing_fields(name, reader, writer)?;
+        self.filled_oneofs(name, reader, writer)?;
+        self.scopes(&reader.scope, &writer.scope)
+    }
+
+    fn missing_fields(&mut self, name: &str, reader: &Message, writer: &Message) -> Result<(), TooComplex> {
+        let oneofs: HashSet<&String> = reader.oneofs.iter().map(|it| &it.name).collect();
+        for field in &writer.fields {
+            self.effort.step(0)?;
+            if reader.field(field.number).is_some() {
+                continue;
+            }
+            let (path, number) = (joined(name, &field.name), field.number);
+            if field.is_required {
+                let problem = format!("The writer requires the field {number}, and the reader lacks it.");
+                self.report("REQUIRED_FIELD_REMOVED", &path, problem, "Keep the required field in both.");
+            }
+            if let Some(oneof) = field.oneof.map(|it| &writer.oneofs[it].name).filter(|it| oneofs.contains(it)) {
+                let problem = format!("The writer's oneof {oneof} has the field {number}, and the reader lacks it.");
+                let remedy = "Keep the field in both, and mark it as deprecated if it is no longer used.";
+                self.report("ONEOF_FIELD_REMOVED", &path, problem, remedy);
+            }
+        }
+        Ok(())
+    }
+
+    /// A oneof keeps one value, so its members must exclude each other for the writer, too.
+    fn filled_oneofs(&mut self, name: &str, reader: &Message, writer: &Message) -> Result<(), TooComplex> {
+        let mut written_members = vec![Vec::new(); reader.oneofs.len()];
+        for field in &reader.fields {
+            if let (Some(oneof), Some(written)) = (field.oneof, writer.field(field.number)) {
+                written_members[oneof].push(written);
+            }
+        }
+        for (oneof, members) in reader.oneofs.iter().zip(written_members) {
+            self.effort.step(0)?;
+            let Some((first, others)) = members.split_first() else { continue };
+            let Some(other) = others.iter().find(|it| it.oneof.is_none() || it.oneof != first.oneof) else { continue };
+            let existed = members.iter().filter_map(|it| it.oneof).any(|it| writer.oneofs[it].name == oneof.name);
+            let kind = if existed { "FIELD_MOVED_TO_EXISTING_ONEOF" } else { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" };
+            let problem = format!(
+                "The writer may set both {} and {}, and the reader's oneof keeps only one of them.",
+                first.name, other.name
+            );
+            let remedy = "Leave the fields outside the oneof, and give it new fields instead.";
+            self.report(kind, &joined(name, &oneof.name), problem, remedy);
+        }
+        Ok(())
+    }
+
+    fn fields(&mut self, path: &str, reader: &Field, writer: &Field) {
+        let change = match (map_entry(self.reader, reader), map_entry(self.writer, writer)) {
+            (Some(reader), Some(writer)) => {
+                let changes = [1, 2].map(|number| self.type_change(reader.field(number)?, writer.field(number)?));
+                changes.into_iter().flatten().next()
+            }
+            (None, None) => self.type_change(reader, writer),
+            _ => Some("FIELD_KIND_CHANGED"),
+        };
+        let number = reader.number;
+        if let Some(kind) = change {
+            let (read, written) = (type_text(self.reader, reader), type_text(self.writer, writer));
+            let problem = format!("The field {number} has the type {read} in the reader, and {written} in the writer.");
+            return self.report(kind, path, problem, NEW_NUMBER);
+        }
+        let (Some(read), Some(written)) = (reader.label, writer.label) else { return };
+        if read != written && reader.kind.is_packable() {
+            let (read, written) = (read.keyword(), written.keyword());
+            let problem = format!("The field {number} is {read} in the reader, and {written} in the writer.");
+            self.report("FIELD_NUMERIC_LABEL_CHANGED", path, problem, NEW_NUMBER);
+        }
+    }
+
+    /// The kind of incompatibility between two types. The contents of messages are compared later.
+    fn type_change(&mut self, reader: &Field, writer: &Field) -> Option<&'static str> {
+        match (reader.kind, writer.kind) {
+            // Only the name is known of a type whose file is missing.
+            (Type::Unknown, _) | (_, Type::Unknown) => {
+                (simple(&reader.type_name) != simple(&writer.type_name)).then_some("FIELD_NAMED_TYPE_CHANGED")
+            }
+            (Type::Message(reader_id), Type::Message(writer_id)) => {
+                let read = local_name(self.reader, &self.reader.messages[reader_id]);
+                if read != local_name(self.writer, &self.writer.messages[writer_id]) {
+                    return Some("FIELD_NAMED_TYPE_CHANGED");
+                }
+                self.enqueue(reader_id, writer_id);
+                None
+            }
+            (Type::Message(_), _) | (_, Type::Message(_)) => Some("FIELD_KIND_CHANGED"),
+            (read, written) => (scalar_group(read) != scalar_group(written)).then_some("FIELD_SCALAR_KIND_CHANGED"),
+        }
+    }
+}
