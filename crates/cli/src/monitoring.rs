@@ -1,27 +1,23 @@
 //! Metrics for Prometheus and health checks, over HTTP.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_broker::metrics::{Family, HealthError, Kind, NodeMonitor, Sample, Value, Values};
+use dohle_http::server::{self, ServerOptions};
 use dohle_seams::{Environment, Offload, OffloadExt};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW, CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpListener;
 
 use crate::process_metrics;
 
@@ -29,8 +25,6 @@ use crate::process_metrics;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// Further connections wait.
 const CONNECTIONS_MAX: usize = 32;
-/// The pause after an error such as too many open files.
-const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The format that every version of Prometheus reads.
@@ -76,35 +70,16 @@ impl Monitoring {
     }
 
     async fn accept(self, listener: TcpListener) {
-        let turns = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        loop {
-            let Ok(turn) = Arc::clone(&turns).acquire_owned().await else { return };
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    let monitoring = self.clone();
-                    tokio::spawn(async move {
-                        monitoring.serve(stream).await;
-                        drop(turn);
-                    });
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection for monitoring");
-                    tokio::time::sleep(ACCEPT_AGAIN).await;
-                }
-            }
-        }
-    }
-
-    /// Answers one request.
-    async fn serve(&self, stream: TcpStream) {
-        let respond =
-            service_fn(|request: Request<Incoming>| async move { Ok::<_, Infallible>(self.respond(&request).await) });
-        let mut connection = http1::Builder::new();
-        connection.timer(TokioTimer::new()).header_read_timeout(REQUEST_MAX).keep_alive(false);
-        let served = tokio::time::timeout(2 * REQUEST_MAX, connection.serve_connection(TokioIo::new(stream), respond));
-        if let Ok(Err(error)) = served.await {
-            tracing::debug!(%error, "a connection for monitoring has failed");
-        }
+        let options = ServerOptions {
+            name: "monitoring",
+            tls: None,
+            connections_max: CONNECTIONS_MAX,
+            head_time_max: REQUEST_MAX,
+            single_request_time_max: Some(2 * REQUEST_MAX),
+        };
+        let monitoring = &self;
+        let respond = |_, request: Request<Incoming>| async move { monitoring.respond(&request).await };
+        server::serve(listener, options, std::future::pending(), respond).await;
     }
 
     async fn respond<B>(&self, request: &Request<B>) -> Response<Full<Bytes>> {

@@ -1,17 +1,15 @@
 //! Starts and stops the console's thread.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
-use std::rc::Rc;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dohle_client::PropertyError;
-use tokio::runtime::Builder;
-use tokio::sync::oneshot;
-use tokio::task::LocalSet;
+use dohle_http::server::{self, ServerOptions, ServerThread};
 
 use crate::context::Context;
-use crate::http::{self, Route, Service, Url};
+use crate::http::{Route, Service, Url};
 use crate::pages::{self, login};
 use crate::sessions::{Admission, ClusterAccess};
 use crate::settings::Settings;
@@ -34,8 +32,7 @@ pub enum StartError {
 pub struct Console {
     url: String,
     address: SocketAddr,
-    stop: oneshot::Sender<()>,
-    stopped: oneshot::Receiver<()>,
+    thread: ServerThread,
 }
 
 impl Console {
@@ -54,36 +51,28 @@ impl Console {
         routes: fn() -> Vec<Route>,
     ) -> Result<Self, StartError> {
         let admission = Admission::new(&cluster, settings.is_exposed()).map_err(StartError::Client)?;
-        let listener = bind(&settings).map_err(|error| StartError::Listen(settings.address, error))?;
-        listener.set_nonblocking(true)?;
+        let listener = server::bind("console", settings.address, settings.is_default_address);
+        let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
         let address = listener.local_addr()?;
         let url = start_url(&settings, address, &admission);
+        let options = ServerOptions {
+            name: "console",
+            tls: settings.tls.clone(),
+            connections_max: 256,
+            head_time_max: Duration::from_secs(20),
+            single_request_time_max: None,
+        };
         let context = Arc::new(Context::new(settings, cluster));
-        let ((stop, stop_requested), (report_stop, stopped)) = (oneshot::channel(), oneshot::channel());
-        let (report_start, started) = std::sync::mpsc::channel();
-        #[expect(clippy::disallowed_methods, reason = "the console is never part of a simulation")]
-        std::thread::Builder::new().name("dohle-console".to_owned()).spawn(move || {
-            // The runtime is made here because the caller may be within another one, where it could not be dropped.
-            let prepared = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
-                let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-                Ok((runtime, listener))
-            });
-            let (runtime, listener) = match prepared {
-                Ok(prepared) => prepared,
-                Err(error) => return drop(report_start.send(error)),
+        let thread = ServerThread::start("dohle-console", listener, async move |listener, stop| {
+            let service = Service::new(Arc::clone(&context), admission, address.port(), routes());
+            let stop = async {
+                stop.await;
+                service.end_sessions();
             };
-            drop(report_start);
-            let service = Rc::new(Service::new(Arc::clone(&context), admission, address.port(), routes()));
-            LocalSet::new().block_on(&runtime, http::accept(listener, service, stop_requested));
+            server::serve(listener, options, stop, |addresses, request| service.respond(addresses, request)).await;
             context.stop_searches();
-            // A name server that does not answer must not delay the end.
-            runtime.shutdown_background();
-            let _ = report_stop.send(());
         })?;
-        match started.recv() {
-            Ok(error) => Err(error.into()),
-            Err(_) => Ok(Self { url, address, stop, stopped }),
-        }
+        Ok(Self { url, address, thread })
     }
 
     /// The address to open in a browser. It contains the start token if the console has one.
@@ -100,18 +89,7 @@ impl Console {
 
     /// Closes the listener, ends all sessions and streams, and gives requests that are under way a moment to finish.
     pub async fn shutdown(self) {
-        drop(self.stop);
-        let _ = self.stopped.await;
-    }
-}
-
-fn bind(settings: &Settings) -> io::Result<TcpListener> {
-    match TcpListener::bind(settings.address) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && settings.is_default_address => {
-            tracing::info!(address = %settings.address, "the console's default port is busy, so it takes a free one");
-            TcpListener::bind((settings.address.ip(), 0))
-        }
-        bound => bound,
+        self.thread.shutdown().await;
     }
 }
 

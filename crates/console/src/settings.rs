@@ -1,12 +1,13 @@
 //! The `console.*` properties, which a node and `dohle console` have in common.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use dohle_config::MemoryBudget;
+use dohle_http::server::{KEY_STORE, ListenerAddress, ip_address, server_tls};
 use dohle_network::Connect;
 use dohle_seams::Environment;
-use dohle_tls::{ServerTls, Store, TlsOptions};
+use dohle_tls::ServerTls;
 use hyper::Uri;
 use hyper::http::uri::Authority;
 
@@ -83,15 +84,16 @@ impl Settings {
     ) -> Result<Self, SettingsError> {
         let own = |name: &str| property(&format!("console.{name}")).map(|value| value.trim().to_owned());
         let text = |name: &str| own(name).filter(|value| !value.is_empty());
-        let listener = text("listener").map(|value| listener(&value)).transpose()?;
-        let address = listener.as_ref().map_or(DEFAULT_LISTENER, |(_, address)| *address);
+        let listener = text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
+        let listener = listener.transpose().map_err(|reason| invalid("listener", reason))?;
+        let address = listener.as_ref().map_or(DEFAULT_LISTENER, |listener| listener.address);
         let proxy = text("proxy.url").map(|value| proxy(&value)).transpose()?;
-        let tls = tls(&text)?;
+        let tls = server_tls(&text).map_err(|reason| invalid(KEY_STORE, reason))?;
         if !address.ip().is_loopback() && tls.is_none() && proxy.is_none() {
             return Err(SettingsError::Unprotected(address));
         }
         let mut hosts = hosts(&text("hosts").unwrap_or_default())?;
-        hosts.extend(listener.as_ref().and_then(|(name, _)| name.clone()));
+        hosts.extend(listener.as_ref().and_then(|listener| listener.name.clone()));
         let flag = |name| {
             text(name).map_or(Ok(false), |value| {
                 value.to_ascii_lowercase().parse().map_err(|_| invalid(name, "the value must be true or false"))
@@ -146,34 +148,9 @@ impl Settings {
     }
 }
 
-/// The IP address that the host of a URL consists of. One of IPv6 is in brackets.
-pub(crate) fn ip_address(host: &str) -> Option<IpAddr> {
-    host.trim_start_matches('[').trim_end_matches(']').parse().ok()
-}
-
 /// Whether the host of a URL, in lower case, means the browser's own machine whatever a name server says.
 pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || ip_address(host).is_some_and(|address| address.is_loopback())
-}
-
-/// Reads `HOST:PORT`. Returns the host, too, if it is a name. An empty host means all interfaces.
-fn listener(value: &str) -> Result<(Option<String>, SocketAddr), SettingsError> {
-    let parts = value.rsplit_once(':').and_then(|(host, port)| Some((host.to_ascii_lowercase(), port.parse().ok()?)));
-    let is_host = |host: &str| !host.contains('/') && (!host.contains(':') || host.starts_with('['));
-    let Some((host, port)) = parts.filter(|(host, _)| is_host(host)) else {
-        return Err(invalid("listener", format!("'{value}' is not HOST:PORT, such as {DEFAULT_LISTENER}")));
-    };
-    let address = match (host.as_str(), ip_address(&host)) {
-        (_, Some(address)) => return Ok((None, SocketAddr::new(address, port))),
-        ("", _) => return Ok((None, SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port))),
-        ("localhost", _) => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port),
-        (name, _) => (name, port)
-            .to_socket_addrs()
-            .map_err(|error| invalid("listener", format!("cannot resolve {name}: {error}")))?
-            .next()
-            .ok_or_else(|| invalid("listener", format!("{name} has no address")))?,
-    };
-    Ok((Some(host), address))
 }
 
 fn proxy(value: &str) -> Result<Proxy, SettingsError> {
@@ -210,20 +187,6 @@ fn hosts(list: &str) -> Result<Vec<String>, SettingsError> {
         _ => Err(invalid("hosts", format!("'{entry}' must be one host, without a scheme, a port or a wildcard"))),
     };
     list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(host).collect()
-}
-
-fn tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<ServerTls>, SettingsError> {
-    const LOCATION: &str = "ssl.keystore.location";
-    let (password, key_password) = (text("ssl.keystore.password"), text("ssl.key.password"));
-    match text(LOCATION) {
-        Some(path) => {
-            let keys = Some(Store::File { path: path.into(), password });
-            let options = TlsOptions { keys, key_password, ..TlsOptions::default() };
-            ServerTls::new(&options).map(Some).map_err(|error| invalid(LOCATION, error))
-        }
-        None if password.or(key_password).is_some() => Err(invalid(LOCATION, "it is missing, but a password is set")),
-        None => Ok(None),
-    }
 }
 
 #[cfg(test)]

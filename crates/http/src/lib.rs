@@ -1,4 +1,4 @@
-//! The HTTP client of OAuth, client telemetry and the console. It speaks HTTP/1.1, and reuses connections.
+//! The HTTP client of OAuth, client telemetry and the console, and our [`server`]. Both speak HTTP/1.1.
 //!
 //! hyper does the protocol and keeps the connections. This crate opens them, through [`dohle_network::Connector`], our
 //! TLS and the proxies in `KAFKA_OPTS`, so that they behave like all others and work in a simulation.
@@ -10,6 +10,7 @@ mod client;
 mod connector;
 mod error;
 mod proxies;
+pub mod server;
 mod settings;
 mod stream;
 #[cfg(test)]

@@ -2,12 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use dohle_http::server::ip_address;
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 
 use super::response::PageError;
-use crate::settings::{Settings, ip_address, is_loopback};
+use crate::settings::{Settings, is_loopback};
 
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";

@@ -1,10 +1,9 @@
-//! The web server: it accepts connections, checks each request, and calls the page function of its route.
+//! The web server: it checks each request, and calls the page function of its route.
 //!
 //! A page function takes a [`Request`] and returns a [`PageResult`]. All page functions run on one thread, so their
 //! futures need not be `Send`. Work that takes more than a few milliseconds belongs on [`Request::search_runtime`].
 
 mod body;
-mod connections;
 mod guard;
 mod parameters;
 mod rendering;
@@ -16,7 +15,6 @@ mod service;
 mod tests;
 mod url;
 
-pub(crate) use self::connections::accept;
 pub(crate) use self::parameters::Parameters;
 pub(crate) use self::request::{Request, Visit};
 pub(crate) use self::response::{Event, Notice, PageError, PageResult, Response};

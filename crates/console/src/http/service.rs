@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
+use dohle_http::server::{Addresses, LoginAttempts};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW};
 use hyper::http::request::Parts;
@@ -25,7 +26,7 @@ use super::response::{PageError, PageResult};
 use super::routes::{PageFunction, Route};
 use super::{body, guard};
 use crate::context::Context;
-use crate::sessions::{Admission, LoginAttempts, Sessions, Viewer};
+use crate::sessions::{Admission, Sessions, Viewer};
 
 /// The size of the largest form. A record of 1 MiB may triple when it is encoded.
 const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -36,13 +37,6 @@ const PAGE_TIME_MAX: Duration = Duration::from_secs(120);
 const FRAME_TIME_MAX: Duration = Duration::from_millis(1500);
 /// How long the search for the cause of a timeout may take.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// The two ends of a connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Addresses {
-    pub(super) local: IpAddr,
-    pub(super) peer: IpAddr,
-}
 
 /// Answers the requests of all connections.
 pub(crate) struct Service {
@@ -62,14 +56,14 @@ impl Service {
     }
 
     /// Ends the streams and tasks of all viewers.
-    pub(super) fn end_sessions(&self) {
+    pub(crate) fn end_sessions(&self) {
         self.sessions.end_all();
         if let Admission::Open(viewer) = &self.admission {
             viewer.end();
         }
     }
 
-    pub(super) async fn respond(&self, addresses: Addresses, request: hyper::Request<Incoming>) -> HttpResponse {
+    pub(crate) async fn respond(&self, addresses: Addresses, request: hyper::Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let mut response = match self.visit(addresses, &head) {
             Ok(visit) => match self.dispatch(&visit, self.visitor(addresses, &head), &head, body).await {

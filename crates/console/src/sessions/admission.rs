@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use dohle_client::{Cluster, Properties, PropertyError, Route};
 use dohle_security::SaslMechanism;
 use dohle_security::login::Account;
@@ -66,9 +66,10 @@ impl ClusterAccess {
     /// # Errors
     /// If it refuses them, or none answers.
     pub(crate) async fn log_in(&self, credentials: Credentials) -> Result<Viewer, PageError> {
+        let authorization = credentials.authorization();
         let viewer = Viewer::new(Some(credentials.user()), self.properties_with(credentials)?)?;
         viewer.admin().cluster().operation("authenticate").open(Route::Any).await?;
-        Ok(viewer)
+        Ok(viewer.with_authorization(authorization))
     }
 
     /// The credentials never become the text of a property, where they could name a file or end a JAAS option.
@@ -112,6 +113,14 @@ pub(crate) enum Credentials {
 }
 
 impl Credentials {
+    /// As the value of the header `Authorization`.
+    fn authorization(&self) -> String {
+        match self {
+            Self::Password(it) => format!("Basic {}", STANDARD.encode(format!("{}:{}", it.user, it.password))),
+            Self::Token(token) => format!("Bearer {token}"),
+        }
+    }
+
     /// The name to show. That in a token is its claim `sub`, which only the broker verifies.
     pub(crate) fn user(&self) -> String {
         let subject = |token: &str| {

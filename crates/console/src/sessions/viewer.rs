@@ -27,6 +27,7 @@ const NOTICES_MAX: usize = 16;
 /// Somebody who has logged in, or everybody if the console has no login. Viewers share no connection and no state.
 pub(crate) struct Viewer {
     user: Option<String>,
+    authorization: Option<String>,
     properties: Properties,
     admin: Admin,
     is_dohle: OnceLock<bool>,
@@ -43,6 +44,7 @@ impl Viewer {
     pub(super) fn new(user: Option<String>, properties: Properties) -> Result<Self, PropertyError> {
         Ok(Self {
             user,
+            authorization: None,
             admin: Admin::new(Cluster::new(&properties, CLIENT_ID, report)?),
             properties,
             is_dohle: OnceLock::new(),
@@ -58,6 +60,17 @@ impl Viewer {
     /// The name with which the viewer has logged in.
     pub(crate) fn user(&self) -> Option<&str> {
         self.user.as_deref()
+    }
+
+    /// The same viewer, who has logged in with the credentials in this value of the header `Authorization`.
+    pub(super) fn with_authorization(self, authorization: String) -> Self {
+        Self { authorization: Some(authorization), ..self }
+    }
+
+    /// The viewer's credentials as the value of the header `Authorization`. Only the registry of the same node may get
+    /// them.
+    pub(crate) fn authorization(&self) -> Option<&str> {
+        self.authorization.as_deref()
     }
 
     /// The client for pages. Its calls give up after some seconds.

@@ -16,12 +16,12 @@ const TOTAL_MAX: usize = 300;
 
 /// The logins of the last minute that have failed or are under way.
 #[derive(Debug, Default)]
-pub(crate) struct LoginAttempts(VecDeque<(Instant, IpAddr, String)>);
+pub struct LoginAttempts(VecDeque<(Instant, IpAddr, String)>);
 
 impl LoginAttempts {
     /// Counts an attempt before it is made, so that simultaneous ones cannot pass the limit. Returns whether it may be
     /// made.
-    pub(crate) fn admit(&mut self, now: Instant, address: IpAddr, user: &str) -> bool {
+    pub fn admit(&mut self, now: Instant, address: IpAddr, user: &str) -> bool {
         self.0.retain(|(time, ..)| now.duration_since(*time) < WINDOW);
         let of_address = || self.0.iter().filter(|(_, other, _)| *other == address);
         let is_admitted = self.0.len() < TOTAL_MAX
@@ -34,7 +34,7 @@ impl LoginAttempts {
     }
 
     /// Stops counting an attempt that has succeeded. Earlier failures still count.
-    pub(crate) fn succeeded(&mut self, address: IpAddr, user: &str) {
+    pub fn succeeded(&mut self, address: IpAddr, user: &str) {
         if let Some(index) = self.0.iter().rposition(|(_, from, name)| *from == address && name == user) {
             self.0.remove(index);
         }
