@@ -3,8 +3,9 @@
 pub(super) const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 pub(super) const META: &str = "confluent/meta.proto";
 
-/// The text of the file with a path.
-pub(super) fn text(path: &str) -> Option<String> {
+/// The text of the built-in file with a path, such as `google/type/date.proto`.
+#[must_use]
+pub fn text(path: &str) -> Option<String> {
     if let Some((_, text)) = FILES_OF_OPTIONS.iter().find(|(it, _)| *it == path) {
         return Some((*text).to_owned());
     }

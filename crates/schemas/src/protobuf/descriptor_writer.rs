@@ -59,6 +59,14 @@ impl Descriptor {
     }
 }
 
+/// `protoc` puts one X after another before a name that is taken. The tries are limited here, because a stored schema
+/// may have thousands of fields with one name.
+fn hidden_oneof_name(field: &Field, taken: &mut HashSet<String>) -> String {
+    let base = field.name.strip_prefix('_').unwrap_or(&field.name);
+    let mut candidates = (0..8).map(|count| format!("{}_{base}", "X".repeat(count)));
+    candidates.find(|name| taken.insert(name.clone())).unwrap_or_else(|| format!("X{}_{base}", field.number))
+}
+
 struct Writer<'a> {
     schema: &'a Schema,
     syntax: Syntax,
@@ -151,10 +159,7 @@ impl Writer<'_> {
                 declared.integer(9, index as u64);
             } else if self.is_proto3_optional(field) {
                 // Such a field is the only member of a hidden oneof. Those follow the written ones.
-                let mut name = format!("_{}", field.name.strip_prefix('_').unwrap_or(&field.name));
-                while !names.insert(name.clone()) {
-                    name.insert(0, 'X');
-                }
+                let name = hidden_oneof_name(field, &mut names);
                 descriptor.bytes(8, Descriptor::named(&name).0);
                 declared.integer(9, oneof_count as u64);
                 oneof_count += 1;

@@ -183,6 +183,7 @@ fn index_members(schema: &mut Schema) {
         for (place, field) in message.fields.iter().enumerate() {
             message.by_number.insert(field.number, place);
             message.by_name.insert(field.name.clone(), place);
+            message.by_json_name.insert(field.json_name(), place);
         }
     }
     for declared in &mut schema.enums {
@@ -261,6 +262,7 @@ fn apply_options(schema: &mut Schema) {
         }
         let message = &mut schema.messages[id];
         message.without_presence = message.by_number.values().copied().filter(|it| !fields[*it].has_presence).collect();
+        message.required = (0..fields.len()).filter(|it| fields[*it].is_required).collect();
         message.fields = fields;
     }
     let mut extensions = mem::take(&mut schema.extensions);

@@ -25,6 +25,7 @@ pub mod wire;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+pub use built_in::text as built_in_file;
 pub use model::{Enum, Field, Message, Schema};
 pub use names::camel_case;
 pub use types::Type;

@@ -116,10 +116,12 @@ pub struct Message {
     pub(super) extension_ranges: Vec<(RangeInclusive<i64>, Options)>,
     pub(super) reserved: Reserved,
     pub(super) options: Options,
-    /// These three hold places in `fields`.
+    /// These hold places in `fields`.
     pub(super) by_number: BTreeMap<u64, usize>,
     pub(super) by_name: HashMap<String, usize>,
+    pub(super) by_json_name: HashMap<String, usize>,
     pub(super) without_presence: Vec<usize>,
+    pub(super) required: Vec<usize>,
 }
 
 /// The declaration of a field.
@@ -355,6 +357,17 @@ impl Message {
     #[must_use]
     pub fn field_named(&self, name: &str) -> Option<&Field> {
         self.by_name.get(name).map(|place| &self.fields[*place])
+    }
+
+    /// The field with a name in Protobuf's JSON.
+    #[must_use]
+    pub fn field_with_json_name(&self, name: &str) -> Option<&Field> {
+        self.by_json_name.get(name).map(|place| &self.fields[*place])
+    }
+
+    /// The fields that a message must have.
+    pub fn required_fields(&self) -> impl Iterator<Item = &Field> {
+        self.required.iter().map(|place| &self.fields[*place])
     }
 
     /// The fields that have a value even if a message leaves them out, in the order of their numbers.
