@@ -47,25 +47,6 @@ pub enum FormatError {
     Expected(&'static str),
 }
 
-/// Why the text of a schema cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SchemaError {
-    /// A Protobuf schema has a syntax error.
-    #[error("expected {expected} in line {line}")]
-    Syntax {
-        /// What would be valid.
-        expected: &'static str,
-        /// Counted from 1.
-        line: usize,
-    },
-    /// A serialized descriptor of Protobuf is malformed.
-    #[error(transparent)]
-    Descriptor(#[from] FormatError),
-    /// The schema breaks a rule of its language, or exceeds a limit.
-    #[error("{0}")]
-    Invalid(&'static str),
-}
-
 /// Why a JSON text is no value of a schema.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}{}{problem}", if path.is_empty() { "" } else { ": " })]

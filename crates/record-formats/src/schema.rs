@@ -1,7 +1,6 @@
 //! The schemas of a registry.
 
 use dohle_schemas::json::Json;
-pub(crate) use dohle_schemas::limits::{DECLARATIONS_MAX, NAME_BYTES_MAX};
 use dohle_schemas::{Reference, SchemaError, SchemaType, Strictness, json_schema};
 
 use crate::error::EncodeError;
@@ -45,14 +44,9 @@ impl Schema {
     /// Protobuf type are decoded without it, because registries leave out the files that they take for built in. The
     /// faults of a JSON Schema only keep it from [encoding](Self::encode).
     pub fn parse(schema_type: SchemaType, text: &str, references: &[Reference<'_>]) -> Result<Self, SchemaError> {
-        if schema_type == SchemaType::Protobuf {
-            let texts: Vec<String> = references.iter().map(|it| it.text.to_owned()).collect();
-            let schema = protobuf::Schema::parse(text, &texts).map_err(|it| SchemaError::Invalid(it.to_string()))?;
-            return Ok(Self(Parsed::Protobuf(schema)));
-        }
         Ok(Self(match dohle_schemas::Schema::parse(schema_type, text, references, Strictness::Stored) {
             Ok(dohle_schemas::Schema::Avro(model)) => Parsed::Avro(avro::Schema::new(model)),
-            Ok(dohle_schemas::Schema::Protobuf(_)) => unreachable!("Protobuf has a parser of its own"),
+            Ok(dohle_schemas::Schema::Protobuf(schema)) => Parsed::Protobuf(schema),
             Ok(dohle_schemas::Schema::Json(schema)) => Parsed::Json(Ok(schema)),
             Err(error) if schema_type == SchemaType::Json => Parsed::Json(Err(error)),
             Err(error) => return Err(error),
@@ -70,7 +64,7 @@ impl Schema {
     pub fn encode(&self, id: u32, json_text: &str, message_name: Option<&str>) -> Result<Vec<u8>, EncodeError> {
         let value = parse_value(json_text)?;
         let body = match (&self.0, message_name) {
-            (Parsed::Protobuf(_), _) => Err(EncodeError::of_whole_value("Protobuf cannot be encoded".to_owned())),
+            (Parsed::Protobuf(schema), _) => protobuf::encode(schema, message_name, &value).map(protobuf::with_indexes),
             (_, Some(_)) => Err(EncodeError::of_whole_value("only a Protobuf schema has messages".to_owned())),
             (Parsed::Avro(schema), None) => avro::encode(schema, &value),
             (Parsed::Json(Ok(schema)), None) => encode_json(schema, &value),

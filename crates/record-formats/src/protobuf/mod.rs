@@ -1,16 +1,14 @@
-//! Reads Protobuf messages, with a schema or without one.
-//!
-//! Unlike a compiler of schemas, this module needs only the names, numbers, types and presence of fields. So it
-//! accepts every edition and option, and does without imports that a registry leaves out.
+//! Reads Protobuf messages, with a schema or without one, and writes them from their JSON.
 
-mod built_in;
-mod declarations;
-mod descriptor;
-mod schema;
-mod source;
+mod encoding;
+mod shape;
+#[cfg(test)]
+mod tests;
 mod values;
+mod well_known;
 pub(crate) mod wire;
 
-pub(crate) use schema::Schema;
+pub(crate) use dohle_schemas::protobuf::Schema;
+pub(crate) use encoding::{encode, with_indexes};
 pub(crate) use values::{write, write_without_schema};
 pub(crate) use wire::is_likely_message;

@@ -2,9 +2,11 @@
 //! default values. The fields are in the order of their numbers. One that the schema lacks has its number for a name.
 
 use chrono::{DateTime, SecondsFormat};
+use dohle_schemas::protobuf::wire::{self, Entry, FieldCount, Value};
+use dohle_schemas::protobuf::{Field, Message, Schema, Type, camel_case};
 
-use super::schema::{Field, Message, Schema, Shape, Type};
-use super::wire::{self, Entry, FieldCount, Value};
+use super::shape::{Shape, is_null, message_of_url};
+use super::wire::is_likely_message;
 use crate::error::FormatError;
 use crate::output::{DEPTH_MAX, Output, Written, deeper};
 use crate::varint;
@@ -16,13 +18,13 @@ pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &m
     let message =
         schema.message_at(indexes).ok_or(FormatError::Malformed("the schema has no message with this index"))?;
     let mut field_count = FieldCount::default();
-    let entries = wire::counted_entries(bytes, &mut field_count)?;
+    let entries = wire::entries(bytes, &mut field_count)?;
     Writer { schema, output, field_count }.message(message, entries, 0)
 }
 
 pub(crate) fn write_without_schema(bytes: &[u8], output: &mut Output) -> Written {
     let mut field_count = FieldCount::default();
-    let entries = wire::counted_entries(bytes, &mut field_count)?;
+    let entries = wire::entries(bytes, &mut field_count)?;
     Writer { schema: &Schema::default(), output, field_count }.object(None, entries, 0)
 }
 
@@ -35,7 +37,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn message(&mut self, message: &Message, entries: Vec<Entry<'_>>, depth: usize) -> Written {
         let depth = deeper(depth)?;
-        match message.shape {
+        match Shape::of(message) {
             Shape::Any => {
                 if let (Some(Value::Bytes(url)), value) = (last(&entries, 1), last(&entries, 2)) {
                     return self.any(&String::from_utf8_lossy(url), value.unwrap_or(Value::Bytes(&[])), depth);
@@ -71,11 +73,11 @@ impl Writer<'_> {
             }
             Shape::Wrapper(empty) => {
                 let Some((number, _)) = entries.first() else { return self.output.push(empty) };
-                if let Some(field) = message.fields.get(number).filter(|_| entries.iter().all(|it| it.0 == *number)) {
+                if let Some(field) = message.field(*number).filter(|_| entries.iter().all(|it| it.0 == *number)) {
                     return self.field(field, &entries, depth);
                 }
             }
-            Shape::Object | Shape::MapEntry => {}
+            Shape::Object => {}
         }
         self.object(Some(message), entries, depth)
     }
@@ -85,8 +87,8 @@ impl Writer<'_> {
         self.output.push("{")?;
         self.output.name("@type")?;
         self.output.string(url)?;
-        match self.schema.message_named(url) {
-            Some(message) if message.shape == Shape::Object => {
+        match message_of_url(self.schema, url) {
+            Some(message) if Shape::of(message) == Shape::Object => {
                 let entries = self.nested_entries(value)?;
                 self.members(Some(message), entries, depth)?;
             }
@@ -111,18 +113,15 @@ impl Writer<'_> {
 
     fn members(&mut self, message: Option<&Message>, mut entries: Vec<Entry<'_>>, depth: usize) -> Written {
         entries.sort_by_key(|(number, _)| *number);
-        let mut defaults = message
-            .into_iter()
-            .flat_map(|it| it.defaults.iter().map(|number| (*number, &it.fields[number])))
-            .peekable();
+        let mut defaults = message.into_iter().flat_map(Message::fields_without_presence).peekable();
         for values in entries.chunk_by(|left, right| left.0 == right.0) {
             let number = values[0].0;
-            while let Some((earlier, field)) = defaults.next_if(|(earlier, _)| *earlier <= number) {
-                if earlier < number {
+            while let Some(field) = defaults.next_if(|field| field.number <= number) {
+                if field.number < number {
                     self.default(field, depth)?;
                 }
             }
-            if let Some(field) = message.and_then(|message| message.fields.get(&number)) {
+            if let Some(field) = message.and_then(|message| message.field(number)) {
                 self.output.name(&field.name)?;
                 self.field(field, values, depth)?;
             } else {
@@ -133,25 +132,23 @@ impl Writer<'_> {
                 }
             }
         }
-        defaults.try_for_each(|(_, field)| self.default(field, depth))
+        defaults.try_for_each(|field| self.default(field, depth))
     }
 
     /// Writes a field that a message leaves out.
     fn default(&mut self, field: &Field, depth: usize) -> Written {
         self.output.name(&field.name)?;
-        if field.is_repeated {
+        if field.is_repeated() {
             self.field(field, &[], depth)
         } else {
-            self.value(field.kind, default_value(field.kind), depth)
+            self.value(field.kind, field.kind.zero(), depth)
         }
     }
 
     /// Writes all values that a message has for a field.
     fn field(&mut self, field: &Field, values: &[Entry<'_>], depth: usize) -> Written {
-        let schema = self.schema;
-        let message = if let Type::Message(index) = field.kind { Some(&schema.messages[index]) } else { None };
-        match (message, field.is_repeated) {
-            (Some(entry), true) if entry.shape == Shape::MapEntry => self.map(entry, values, depth),
+        match (self.schema.message_of(field.kind), field.is_repeated()) {
+            (Some(entry), true) if entry.is_map_entry => self.map(entry, values, depth),
             (_, true) => self.array(field.kind, values, depth),
             // Several values of a single field are merged if they are messages. Otherwise the last one counts.
             (Some(message), false) => {
@@ -168,14 +165,10 @@ impl Writer<'_> {
     fn array(&mut self, kind: Type, values: &[Entry<'_>], depth: usize) -> Written {
         self.output.push("[")?;
         for (_, value) in values {
-            match (*value, default_value(kind)) {
+            match (*value, kind.zero()) {
                 (Value::Bytes(mut packed), like @ (Value::Varint(_) | Value::Fixed32(_) | Value::Fixed64(_))) => {
                     while !packed.is_empty() {
-                        let element = match like {
-                            Value::Fixed32(_) => Value::Fixed32(varint::fixed(&mut packed)?),
-                            Value::Fixed64(_) => Value::Fixed64(varint::fixed(&mut packed)?),
-                            _ => Value::Varint(varint::unsigned(&mut packed)?),
-                        };
+                        let element = wire::packed_element(like, &mut packed)?;
                         self.output.separator()?;
                         self.value(kind, element, depth)?;
                     }
@@ -190,7 +183,7 @@ impl Writer<'_> {
     }
 
     fn map(&mut self, entry: &Message, values: &[Entry<'_>], depth: usize) -> Written {
-        let [key_type, value_type] = [1, 2].map(|number| entry.fields.get(&number).map_or(Type::Unknown, |it| it.kind));
+        let [key_type, value_type] = [1, 2].map(|number| entry.field(number).map_or(Type::Unknown, |it| it.kind));
         let quote = match key_type {
             Type::String | Type::Int64 | Type::Uint64 | Type::Sint64 | Type::Fixed64 | Type::Sfixed64 => "",
             Type::Double | Type::Float | Type::Bytes | Type::Enum(_) | Type::Message(_) | Type::Unknown => {
@@ -203,10 +196,10 @@ impl Writer<'_> {
             let pair = self.nested_entries(*pair)?;
             self.output.separator()?;
             self.output.push(quote)?;
-            self.value(key_type, last(&pair, 1).unwrap_or(default_value(key_type)), depth)?;
+            self.value(key_type, last(&pair, 1).unwrap_or(key_type.zero()), depth)?;
             self.output.push(quote)?;
             self.output.push(":")?;
-            self.value(value_type, last(&pair, 2).unwrap_or(default_value(value_type)), depth)?;
+            self.value(value_type, last(&pair, 2).unwrap_or(value_type.zero()), depth)?;
         }
         self.output.push("}")
     }
@@ -228,17 +221,17 @@ impl Writer<'_> {
             (Type::Fixed64, Value::Fixed64(bytes)) => output.string(&u64::from_le_bytes(bytes).to_string()),
             (Type::Sfixed64, Value::Fixed64(bytes)) => output.string(&i64::from_le_bytes(bytes).to_string()),
             (Type::Bool, Value::Varint(number)) => output.literal(number != 0),
-            (Type::Null, Value::Varint(_)) => output.push("null"),
+            (_, Value::Varint(_)) if is_null(schema, kind) => output.push("null"),
             // Only proto3 demands UTF-8.
             (Type::String, Value::Bytes(bytes)) => output.string(&String::from_utf8_lossy(bytes)),
             (Type::Bytes, Value::Bytes(bytes)) => output.base64(bytes),
-            (Type::Enum(index), Value::Varint(number)) => match schema.enums[index].get(&i64::from(number as i32)) {
+            (Type::Enum(index), Value::Varint(number)) => match schema.enumeration(index).name_of(number as i32) {
                 Some(name) => output.string(name),
                 None => output.literal(number as i32),
             },
             (Type::Message(index), _) => {
                 let entries = self.nested_entries(value)?;
-                self.message(&schema.messages[index], entries, depth)
+                self.message(schema.message(index), entries, depth)
             }
             (Type::Unknown, _) => self.unknown(value, depth),
             _ => Err(WRONG_TYPE),
@@ -255,7 +248,7 @@ impl Writer<'_> {
         };
         let text = str::from_utf8(bytes).ok();
         let is_message = matches!(value, Value::Group(_))
-            || (text.is_none_or(|text| text.contains(char::is_control)) && wire::is_likely_message(bytes));
+            || (text.is_none_or(|text| text.contains(char::is_control)) && is_likely_message(bytes));
         match text {
             _ if is_message && depth < DEPTH_MAX => {
                 let entries = self.nested_entries(value)?;
@@ -278,27 +271,9 @@ impl Writer<'_> {
 
     fn nested_entries<'b>(&mut self, value: Value<'b>) -> Result<Vec<Entry<'b>>, FormatError> {
         match value {
-            Value::Bytes(bytes) | Value::Group(bytes) => wire::counted_entries(bytes, &mut self.field_count),
+            Value::Bytes(bytes) | Value::Group(bytes) => Ok(wire::entries(bytes, &mut self.field_count)?),
             _ => Err(WRONG_TYPE),
         }
-    }
-}
-
-/// The value that a missing field has.
-fn default_value(kind: Type) -> Value<'static> {
-    match kind {
-        Type::Double | Type::Fixed64 | Type::Sfixed64 => Value::Fixed64([0; 8]),
-        Type::Float | Type::Fixed32 | Type::Sfixed32 => Value::Fixed32([0; 4]),
-        Type::Int32
-        | Type::Int64
-        | Type::Uint32
-        | Type::Uint64
-        | Type::Sint32
-        | Type::Sint64
-        | Type::Bool
-        | Type::Null
-        | Type::Enum(_) => Value::Varint(0),
-        Type::String | Type::Bytes | Type::Message(_) | Type::Unknown => Value::Bytes(&[]),
     }
 }
 
@@ -311,16 +286,6 @@ fn duration_text(seconds: i64, nanoseconds: i64) -> Option<String> {
     let places = format!("{:09}", nanoseconds.unsigned_abs());
     let places = places.trim_end_matches("000");
     Some(format!("{sign}{}{}{places}s", seconds.unsigned_abs(), if places.is_empty() { "" } else { "." }))
-}
-
-fn camel_case(path: &str) -> String {
-    let mut words = path.split('_');
-    let mut text = words.next().unwrap_or_default().to_owned();
-    for mut characters in words.map(str::chars) {
-        text.extend(characters.next().map(|first| first.to_ascii_uppercase()));
-        text.push_str(characters.as_str());
-    }
-    text
 }
 
 fn last<'a>(entries: &[Entry<'a>], number: u64) -> Option<Value<'a>> {
