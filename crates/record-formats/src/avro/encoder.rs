@@ -33,7 +33,7 @@ pub(crate) fn encode(schema: &Schema, json: &Json) -> Result<Vec<u8>, EncodeErro
 }
 
 /// Appends an integer with its sign in the lowest bit, and 7 bits in each byte.
-pub(crate) fn push_long(bytes: &mut Vec<u8>, value: i64) {
+fn push_long(bytes: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
