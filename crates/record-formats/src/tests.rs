@@ -184,6 +184,14 @@ fn the_text_of_a_record_of_confluent_kafka_is_encoded_to_its_bytes() {
 }
 
 #[test]
+fn a_protobuf_payload_has_the_indexes_of_its_message() {
+    let text = "syntax = \"proto3\"; message A { int32 n = 1; } message B { string s = 1; }";
+    let schema = Schema::parse(SchemaType::Protobuf, text, &[]).unwrap();
+    assert_eq!(schema.encode(1, r#"{"n":7}"#, None).unwrap(), [PREFIX, b"\0\x08\x07"].concat());
+    assert_eq!(schema.encode(1, r#"{"s":"x"}"#, Some("B")).unwrap(), [PREFIX, b"\x02\x02\x0a\x01x"].concat());
+}
+
+#[test]
 fn a_json_schema_checks_what_is_encoded() {
     let schema = Schema::parse(SchemaType::Json, r#"{"properties":{"price":{"type":"number"}}}"#, &[]).unwrap();
     assert_eq!(schema.encode(1, r#"{ "price": 1.10 }"#, None).unwrap(), [PREFIX, br#"{"price":1.10}"#].concat());
