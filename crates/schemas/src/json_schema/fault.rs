@@ -200,7 +200,7 @@ impl Fault<'_> {
             Self::SlotAdded(..) => "Let the reader allow all that the writer allows in places it does not declare.",
             Self::SlotRemoved(..) => "Declare it in the reader, too. It need not be required there.",
             Self::AdditionalNarrowed(..) => {
-                "Let the reader allow as much as the writer, or set the subject's compatibility to NONE for this change."
+                "Let the reader allow all that the writer does, or set the compatibility to NONE for this change."
             }
             Self::RequiredAdded | Self::RequiredPropertyAdded => {
                 "Take the property out of the reader's required, or declare it there with a default."
