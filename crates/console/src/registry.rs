@@ -1,16 +1,23 @@
 //! The client of a schema registry with Confluent's REST interface.
 //!
-//! Its addresses and credentials come from the console's settings alone. A record contributes only the id of a schema.
-//! As in Confluent's deserializers, a request names the subject of the topic, because each context of a registry counts
-//! its own ids.
+//! Its addresses come from the console's settings alone. So do its credentials, unless it is the registry of the same
+//! node, which gets those of the viewer. The console only reads.
+//!
+//! | File | Job |
+//! | --- | --- |
+//! | `settings` | the addresses and the credentials |
+//! | `schemas`, `cache` | a schema with its references, and the responses that are kept |
+//! | `subjects` | subjects and their versions, which are never kept |
+//! | `decoder` | the schemas that one reader of records needs |
 
 mod cache;
 mod decoder;
+mod schemas;
 mod settings;
+mod subjects;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,29 +26,30 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_http::{HttpClient, HttpError, Limits};
 use dohle_network::Connect;
-use dohle_record_formats::{Schema, SchemaError, SchemaId, SchemaType};
+use dohle_record_formats::SchemaError;
 use dohle_seams::Offload;
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use hyper::{Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+use serde::de::DeserializeOwned;
 
-use self::cache::Cache;
+use self::cache::{Cache, Owner};
 pub(crate) use self::decoder::Decoder;
+pub(crate) use self::schemas::{Fetched, Reference};
 pub use self::settings::SettingsError;
+pub(crate) use self::subjects::{SubjectVersion, Version};
+use crate::sessions::Viewer;
 
 /// The characters of a subject that are escaped in a path. Other clients leave the same ones as they are.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// For one request. A page waits for it, so the time is short.
-const LIMITS: Limits = Limits { time: Duration::from_secs(5), size_bytes: 1024 * 1024 };
-/// For a schema with all its references.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const LIMITS: Limits = Limits { time: Duration::from_secs(5), size_bytes: SCHEMA_BYTES_MAX };
 const REFERENCES_MAX: usize = 200;
 /// The texts of a schema and all its references.
 const SCHEMA_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A schema registry, with the responses that all viewers share.
+/// A schema registry, with the responses that are kept.
 pub(crate) struct Registry {
     servers: Vec<Server>,
     /// The index of the server that is asked first. It changes when that one fails.
@@ -49,6 +57,23 @@ pub(crate) struct Registry {
     cache: Mutex<Cache>,
     /// Held during a request, so that one connection serves all, and no schema is fetched twice.
     turn: tokio::sync::Mutex<()>,
+    has_viewer_logins: bool,
+}
+
+/// A registry as one viewer may use it.
+#[derive(Clone)]
+pub(crate) struct RegistryClient {
+    registry: Arc<Registry>,
+    /// `None` if the credentials of the settings serve all viewers.
+    login: Option<Login>,
+}
+
+/// A viewer whose own credentials the registry checks.
+#[derive(Clone)]
+struct Login {
+    owner: Owner,
+    /// The value of the header.
+    authorization: Option<String>,
 }
 
 struct Server {
@@ -67,7 +92,7 @@ impl fmt::Debug for Registry {
 
 /// Why a schema is not available. Viewers see these messages, so they quote nothing from the body of an error response.
 #[derive(Debug, thiserror::Error)]
-enum LookupError {
+pub(crate) enum LookupError {
     #[error("the schema registry has no such schema")]
     Unknown,
     #[error("the schema registry lacks version {} of the subject {:.200}, which the schema refers to", .0.version, .0.subject)]
@@ -76,6 +101,12 @@ enum LookupError {
     Unreachable(HttpError),
     #[error("the schema registry answers {0}; check the console's credentials for it")]
     Denied(StatusCode),
+    #[error("the schema registry does not accept your login (401 Unauthorized)")]
+    LoginRefused,
+    #[error("the schema registry refuses you this (403 Forbidden); ask for the permission on the subject")]
+    ViewerForbidden,
+    #[error("the schema registry has more subjects than fit into {0} bytes")]
+    TooManySubjects(usize),
     #[error("the schema registry answers {0}")]
     Status(StatusCode),
     #[error("the response of the schema registry is no schema; check its URL")]
@@ -92,66 +123,16 @@ impl LookupError {
     /// Whether a request for another schema would fail, too.
     fn is_outage(&self) -> bool {
         match self {
-            Self::Unreachable(_) | Self::NoSchema | Self::Status(_) => true,
+            Self::Unreachable(_) | Self::NoSchema | Self::Status(_) | Self::LoginRefused => true,
             Self::Denied(status) => *status == StatusCode::UNAUTHORIZED,
             Self::Unknown
             | Self::UnknownReference(_)
             | Self::UnsupportedType(_)
             | Self::TooLarge
+            | Self::ViewerForbidden
+            | Self::TooManySubjects(_)
             | Self::Invalid(_) => false,
         }
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct RegisteredSchema {
-    schema: String,
-    /// Starts with its context, such as `:.team:`, unless that is the default one.
-    subject: Option<String>,
-    /// Missing for Avro.
-    schema_type: Option<String>,
-    references: Option<Vec<Reference>>,
-}
-
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq, Hash)]
-struct Reference {
-    subject: String,
-    version: i32,
-}
-
-impl RegisteredSchema {
-    /// Its references. One that names no context is in that of the schema. `asked` is the subject of the request.
-    fn references(&self, asked: &str) -> impl Iterator<Item = Reference> {
-        let subject = self.subject.as_deref().unwrap_or(asked);
-        let context = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map(|(name, _)| name.to_owned());
-        self.references.iter().flatten().map(move |Reference { subject, version }| {
-            let subject = match context.as_ref().filter(|name| !name.is_empty() && !subject.starts_with(":.")) {
-                Some(name) => format!(":.{name}:{subject}"),
-                None => subject.clone(),
-            };
-            Reference { subject, version: *version }
-        })
-    }
-}
-
-/// A schema, with the texts that it was made from.
-pub(crate) struct Fetched {
-    schema: Schema,
-    root: Arc<RegisteredSchema>,
-    references: Vec<(Reference, Arc<RegisteredSchema>)>,
-    size_bytes: usize,
-}
-
-impl Fetched {
-    /// The text of the schema as the registry has it.
-    pub(crate) fn text(&self) -> &str {
-        &self.root.schema
-    }
-
-    /// The subject, the version and the text of each direct or indirect reference.
-    pub(crate) fn references(&self) -> impl Iterator<Item = (&str, i32, &str)> {
-        self.references.iter().map(|(it, registered)| (it.subject.as_str(), it.version, registered.schema.as_str()))
     }
 }
 
@@ -171,84 +152,58 @@ impl Registry {
             preferred: AtomicUsize::new(0),
             cache: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
+            has_viewer_logins: false,
         }))
     }
 
-    async fn fetch(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
-        let fetched = tokio::time::timeout(LOOKUP_TIMEOUT, self.fetch_with_references(id, subject)).await;
-        fetched.map_err(|_| LookupError::Unreachable(HttpError::TimedOut))?
+    /// Lets each request carry the credentials of its viewer in place of those of the settings, and keeps the responses
+    /// of viewers apart.
+    ///
+    /// This is only for the registry of the same node. One that a property names must never get a viewer's password.
+    #[must_use]
+    pub(crate) fn with_viewer_logins(self) -> Self {
+        Self { has_viewer_logins: true, ..self }
     }
 
-    async fn fetch_with_references(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
-        // In the context of a URL, an id is not found under another subject, and its own may be named after a record.
-        let has_context = self.servers.iter().all(|server| server.url.path().contains("/contexts/"));
-        let path = match id {
-            SchemaId::Id(_) if has_context => format!("schemas/ids/{id}"),
-            SchemaId::Id(_) => format!("schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED)),
-            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
-        };
-        let root = self.get(&path).await?.ok_or(LookupError::Unknown)?;
-        let (schema_type, mut pending) = match root.schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => (SchemaType::Avro, Vec::from_iter(root.references(subject))),
-            "PROTOBUF" => (SchemaType::Protobuf, Vec::from_iter(root.references(subject))),
-            // Its payloads are readable as they are.
-            "JSON" => (SchemaType::Json, Vec::new()),
-            other => return Err(LookupError::UnsupportedType(other.to_owned())),
-        };
-        let (mut seen, mut references, mut size_bytes) = (HashSet::new(), Vec::new(), root.schema.len());
-        while let Some(reference) = pending.pop() {
-            if !seen.insert(reference.clone()) {
-                continue;
-            }
-            let subject = utf8_percent_encode(&reference.subject, ESCAPED).to_string();
-            // Old records may need a version that has been deleted since.
-            let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
-            let referenced = self.get(&path).await?.ok_or_else(|| LookupError::UnknownReference(reference.clone()))?;
-            size_bytes += referenced.schema.len();
-            pending.extend(referenced.references(&reference.subject).filter(|it| !seen.contains(it)));
-            references.push((reference, referenced));
-            if references.len().max(pending.len()) > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
-                return Err(LookupError::TooLarge);
-            }
-        }
-        let texts: Vec<String> = references.iter().map(|(_, registered)| registered.schema.clone()).collect();
-        Ok(Fetched { schema: Schema::parse(schema_type, &root.schema, &texts)?, root, references, size_bytes })
+    /// The client for the requests of a viewer.
+    pub(crate) fn client_for(self: &Arc<Self>, viewer: &Viewer) -> RegistryClient {
+        self.client(*viewer.state::<Owner>(), viewer.authorization())
     }
 
-    /// `None` if the registry has nothing at the path.
-    async fn get(&self, path: &str) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
-        let cached = || self.cache.lock().get(path);
-        if let Some(schema) = cached() {
-            return Ok(Some(schema));
-        }
-        let _turn = self.turn.lock().await;
-        if let Some(schema) = cached() {
-            return Ok(Some(schema));
-        }
-        let response = self.ask_servers(path).await.map_err(LookupError::Unreachable)?;
+    fn client(self: &Arc<Self>, owner: Owner, authorization: Option<&str>) -> RegistryClient {
+        let login = self.has_viewer_logins.then(|| Login { owner, authorization: authorization.map(str::to_owned) });
+        RegistryClient { registry: Arc::clone(self), login }
+    }
+}
+
+impl RegistryClient {
+    /// The body of the response. `None` if the registry has nothing at the path.
+    async fn body(&self, path: &str, limits: Limits) -> Result<Option<Bytes>, LookupError> {
+        let response = self.ask_servers(path, limits).await.map_err(LookupError::Unreachable)?;
         match response.status() {
-            StatusCode::OK => {
-                let schema = Arc::new(serde_json::from_slice(response.body()).map_err(|_| LookupError::NoSchema)?);
-                self.cache.lock().insert(path, Arc::clone(&schema), response.body().len());
-                Ok(Some(schema))
-            }
+            StatusCode::OK => Ok(Some(response.into_body())),
             StatusCode::NOT_FOUND => Ok(None),
+            StatusCode::UNAUTHORIZED if self.login.is_some() => Err(LookupError::LoginRefused),
+            StatusCode::FORBIDDEN if self.login.is_some() => Err(LookupError::ViewerForbidden),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(LookupError::Denied(status)),
             status => Err(LookupError::Status(status)),
         }
     }
 
     /// Asks one server after the other until one works. Otherwise the result is that of the last one.
-    async fn ask_servers(&self, path: &str) -> Result<Response<Bytes>, HttpError> {
-        let first = self.preferred.load(Ordering::Relaxed);
+    async fn ask_servers(&self, path: &str, limits: Limits) -> Result<Response<Bytes>, HttpError> {
+        let Registry { servers, preferred, .. } = &*self.registry;
+        let first = preferred.load(Ordering::Relaxed);
         let mut index = first;
         loop {
-            let result = self.servers[index].get(path).await;
+            let server = &servers[index];
+            let authorization = self.login.as_ref().map_or(&server.authorization, |login| &login.authorization);
+            let result = server.get(path, authorization.as_deref(), limits).await;
             if result.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
                 return result;
             }
-            index = (index + 1) % self.servers.len();
-            self.preferred.store(index, Ordering::Relaxed);
+            index = (index + 1) % servers.len();
+            preferred.store(index, Ordering::Relaxed);
             if index == first {
                 return result;
             }
@@ -256,14 +211,18 @@ impl Registry {
     }
 }
 
+fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, LookupError> {
+    serde_json::from_slice(body).map_err(|_| LookupError::NoSchema)
+}
+
 impl Server {
     /// Gets a path below the URL. It follows no redirection, so that the credentials reach no other server.
-    async fn get(&self, path: &str) -> Result<Response<Bytes>, HttpError> {
+    async fn get(&self, path: &str, authorization: Option<&str>, limits: Limits) -> Result<Response<Bytes>, HttpError> {
         let url = format!("{}/{path}", self.url.to_string().trim_end_matches('/'));
         let mut request = Request::get(url).header(ACCEPT, "application/json");
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        self.client.exchange(request.body(Bytes::new())?, LIMITS).await
+        self.client.exchange(request.body(Bytes::new())?, limits).await
     }
 }

@@ -12,6 +12,7 @@ mod outage;
 mod overview;
 mod quotas;
 mod records;
+mod schemas;
 mod tiering;
 mod topics;
 mod transactions;
@@ -36,5 +37,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ];
     // The overview says more about an outage than the notice on the other pages.
     let others = sections.into_iter().flatten().map(|route| route.shown_through(outage::around));
-    overview::routes().into_iter().chain(others).collect()
+    // A registry may answer while the brokers do not.
+    let all = overview::routes().into_iter().chain(others).chain(schemas::routes());
+    all.map(|route| route.shown_through(schemas::in_navigation)).collect()
 }

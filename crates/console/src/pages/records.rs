@@ -1,6 +1,7 @@
 //! The records of a topic: pages of them, searches, the live view, single records, exports, and the form that produces
 //! one.
 
+mod encoding;
 mod produce;
 mod record;
 mod report;

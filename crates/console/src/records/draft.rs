@@ -15,6 +15,8 @@ pub(crate) enum DraftError {
     NullWithText { part: &'static str },
     #[error("The {part} cannot be written as {}: {error}.", format.label())]
     Encoding { part: &'static str, format: Format, error: FormatError },
+    #[error("The {part} cannot be written with a schema, because the console has no schema registry.")]
+    NoRegistry { part: &'static str },
     #[error(r#"The headers are not a list like [{{"key":"name","value":"text"}}]: {0}."#)]
     HeadersNotJson(serde_json::Error),
     #[error("The value of the header “{0}” is not Base64.")]
@@ -31,6 +33,8 @@ pub(crate) enum Notation {
     Null,
     /// One of [`Format::WRITABLE`].
     Format(Format),
+    /// JSON that a schema of the registry encodes. The form replaces it by its bytes before it makes a record.
+    Schema,
 }
 
 /// A key or a value in a form. Its line breaks are LF.
@@ -48,14 +52,19 @@ impl TypedBytes {
             |it: &Decoded| survives_form(&it.text) && it.format.encode(&it.text).is_ok_and(|it| it == bytes);
         match decoded.filter(is_faithful) {
             Some(decoded) => Self { notation: Notation::Format(decoded.format), text: decoded.text },
-            None => Self { notation: Notation::Format(Format::Hex), text: hex::encode(bytes) },
+            None => Self::hex(bytes),
         }
+    }
+
+    pub(crate) fn hex(bytes: &[u8]) -> Self {
+        Self { notation: Notation::Format(Format::Hex), text: hex::encode(bytes) }
     }
 
     fn bytes(&self, part: &'static str) -> Result<Option<Bytes>, DraftError> {
         match self.notation {
             Notation::TextOrNull | Notation::Null if self.text.is_empty() => Ok(None),
             Notation::Null => Err(DraftError::NullWithText { part }),
+            Notation::Schema => Err(DraftError::NoRegistry { part }),
             Notation::TextOrNull => Ok(Some(self.text.clone().into())),
             Notation::Format(format) => match format.encode(&self.text) {
                 Ok(bytes) => Ok(Some(bytes.into())),

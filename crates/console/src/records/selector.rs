@@ -17,7 +17,7 @@ use super::budget::ReadingBudget;
 use super::entry::{Content, Entry, StoredRecord, memory_of, payload_of};
 use super::filter::{Filter, FilterScope};
 use super::selection::{Direction, Selection, Visibility};
-use crate::registry::{Decoder, Fetched, Registry};
+use crate::registry::{Decoder, Fetched, RegistryClient};
 
 /// The limit on the decoded text of a key, a value or a header that is searched.
 const SEARCHED_TEXT_BYTES_MAX: usize = 16_000_000;
@@ -124,7 +124,7 @@ pub(crate) struct Selector {
 }
 
 impl Selector {
-    pub(crate) fn new(selection: Selection, registry: Option<Arc<Registry>>) -> Self {
+    pub(crate) fn new(selection: Selection, registry: Option<RegistryClient>) -> Self {
         Self {
             selection,
             findings: Findings::default(),

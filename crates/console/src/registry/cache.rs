@@ -2,46 +2,62 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{RegisteredSchema, SCHEMA_BYTES_MAX};
+use super::SCHEMA_BYTES_MAX;
+use super::schemas::RegisteredSchema;
 
 /// A registry that has been set up anew may use its ids again, so no response is kept for ever.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(3600);
 /// The largest schema fits with all its references.
 const BYTES_MAX: usize = 2 * SCHEMA_BYTES_MAX;
 
-/// Responses by their paths. The oldest make room.
+/// The viewer with whose credentials a response was fetched. Each new one differs from all others.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Owner(u64);
+
+impl Default for Owner {
+    fn default() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// The owner of a response, unless all viewers share it, and its path.
+pub(super) type Key = (Option<Owner>, Arc<str>);
+
+/// The responses for all viewers, so that the memory does not grow with their number. The oldest make room.
 #[derive(Default)]
 pub(super) struct Cache {
-    by_path: HashMap<Arc<str>, Arc<RegisteredSchema>>,
-    /// When each has arrived, with its path and its size.
-    arrivals: VecDeque<(Instant, Arc<str>, usize)>,
+    by_key: HashMap<Key, Arc<RegisteredSchema>>,
+    /// When each has arrived, with its key and its size.
+    arrivals: VecDeque<(Instant, Key, usize)>,
     size_bytes: usize,
 }
 
 impl Cache {
-    pub(super) fn get(&mut self, path: &str) -> Option<Arc<RegisteredSchema>> {
+    pub(super) fn get(&mut self, key: &Key) -> Option<Arc<RegisteredSchema>> {
         self.trim();
-        self.by_path.get(path).cloned()
+        self.by_key.get(key).cloned()
     }
 
     /// `response_bytes` is the size of the body that the schema was read from.
-    pub(super) fn insert(&mut self, path: &str, schema: Arc<RegisteredSchema>, response_bytes: usize) {
-        let (size_bytes, path) = (response_bytes + path.len() + size_of::<RegisteredSchema>(), Arc::<str>::from(path));
-        self.by_path.insert(Arc::clone(&path), schema);
-        self.arrivals.push_back((Instant::now(), path, size_bytes));
+    pub(super) fn insert(&mut self, key: Key, schema: Arc<RegisteredSchema>, response_bytes: usize) {
+        let size_bytes = response_bytes + key.1.len() + size_of::<RegisteredSchema>();
+        self.by_key.insert(key.clone(), schema);
+        self.arrivals.push_back((Instant::now(), key, size_bytes));
         self.size_bytes += size_bytes;
         self.trim();
     }
 
     fn trim(&mut self) {
-        while let Some((at, path, size_bytes)) = self.arrivals.front()
+        while let Some((at, key, size_bytes)) = self.arrivals.front()
             && (self.size_bytes > BYTES_MAX || at.elapsed() >= AGE_MAX)
         {
-            self.by_path.remove(path);
+            self.by_key.remove(key);
             self.size_bytes -= size_bytes;
             self.arrivals.pop_front();
         }

@@ -1,13 +1,12 @@
 //! Decodes the records of one page, search or tail, and keeps the schemas that they need.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_record_formats::{Decoded, Format, Part, Payload, SchemaId, SchemaLookup, decode};
 use tokio::time::Instant;
 
-use super::{Fetched, LookupError, Registry};
+use super::{Fetched, LookupError, RegistryClient};
 
 /// After this time, failures are forgotten and the limits on lookups begin anew, so that a tail recovers from an
 /// outage.
@@ -25,7 +24,7 @@ type SchemaKey = (SchemaId, bool);
 
 /// Decodes the payloads of one topic. Each reader has its own, with the schemas that it has parsed.
 pub(crate) struct Decoder {
-    registry: Option<Arc<Registry>>,
+    registry: Option<RegistryClient>,
     schemas: HashMap<SchemaKey, Fetched>,
     schema_bytes: usize,
     period: Period,
@@ -67,7 +66,7 @@ impl Period {
 }
 
 impl Decoder {
-    pub(crate) fn new(registry: Option<Arc<Registry>>) -> Self {
+    pub(crate) fn new(registry: Option<RegistryClient>) -> Self {
         Self {
             registry,
             schemas: HashMap::new(),

@@ -1,5 +1,8 @@
 //! The client against a registry on a simulated network.
 
+mod pages;
+mod subjects;
+
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -131,7 +134,7 @@ fn answer(path: &str) -> (u16, String) {
         "/schemas/ids/6" => (200, "<html>".to_owned()),
         "/schemas/ids/7" => (200, json!({"schema": "message {", "schemaType": "PROTOBUF"}).to_string()),
         "/schemas/ids/8" => (200, json!({"schema": "", "schemaType": "THRIFT"}).to_string()),
-        _ => (404, json!({"error_code": 40403}).to_string()),
+        other => subjects::answer(other).unwrap_or_else(|| (404, json!({"error_code": 40403}).to_string())),
     }
 }
 
@@ -145,7 +148,11 @@ fn registry(servers: &Arc<Servers>, settings: &[(&str, &str)]) -> Result<Option<
 }
 
 fn decoder(servers: &Arc<Servers>, settings: &[(&str, &str)]) -> Decoder {
-    Decoder::new(registry(servers, settings).unwrap().map(Arc::new))
+    Decoder::new(Some(client(servers, settings)))
+}
+
+fn client(servers: &Arc<Servers>, settings: &[(&str, &str)]) -> RegistryClient {
+    Arc::new(registry(servers, settings).unwrap().unwrap()).client(Owner::default(), None)
 }
 
 /// The problem with a key or a value, or else its text.
@@ -171,7 +178,7 @@ async fn a_schema_and_its_references_are_fetched_once() {
 #[tokio::test(start_paused = true)]
 async fn all_readers_share_one_connection_and_the_responses_of_an_hour() {
     let servers = Arc::default();
-    let registry = registry(&servers, &[("url", "http://registry")]).unwrap().map(Arc::new);
+    let registry = Some(client(&servers, &[("url", "http://registry")]));
     let read = || async { shown(&mut Decoder::new(registry.clone()), Part::Value, ORDER).await };
     assert_eq!(futures_util::future::join_all([read(), read(), read()]).await, [ORDER_JSON; 3]);
     assert_eq!((servers.requests.lock().len(), servers.connection_count.load(Ordering::Relaxed)), (2, 1));
@@ -181,7 +188,7 @@ async fn all_readers_share_one_connection_and_the_responses_of_an_hour() {
 
 #[tokio::test(start_paused = true)]
 async fn an_id_and_its_references_are_those_of_the_context_of_the_topic() {
-    let registry = registry(&Arc::default(), &[("url", "http://registry")]).unwrap().map(Arc::new);
+    let registry = Some(client(&Arc::default(), &[("url", "http://registry")]));
     let value = Bytes::from_static(ORDER);
     for (topic, text) in [("orders", ORDER_JSON), ("refunds", r#"{"amount":{"euros":42}}"#)] {
         let payload = Payload { part: Part::Value, topic, key: None, value: Some(&value), headers: &[] };
@@ -217,6 +224,35 @@ async fn credentials_come_from_properties_or_the_url() {
         let request = servers.requests.lock()[0].clone();
         assert!(request.contains(&format!("authorization: {header}\r\n")) && request.contains("host: registry\r\n"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registry_that_a_property_names_never_gets_the_credentials_of_a_viewer() {
+    let servers = Arc::default();
+    let registry = Arc::new(registry(&servers, &[("url", "http://registry")]).unwrap().unwrap());
+    let client = registry.client(Owner::default(), Some("Bearer alice"));
+    client.versions("orders-value").await.unwrap();
+    assert_eq!(shown(&mut Decoder::new(Some(client)), Part::Value, ORDER).await, ORDER_JSON);
+    assert!(servers.requests.lock().iter().all(|request| !request.contains("authorization")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn viewers_with_their_own_logins_share_no_response() {
+    let servers: Arc<Servers> = Arc::default();
+    let settings = [("url", "http://registry"), ("bearer.auth.token", "operator")];
+    let registry = Arc::new(registry(&servers, &settings).unwrap().unwrap().with_viewer_logins());
+    for authorization in [Some("Bearer alice"), Some("Bearer bob"), None] {
+        let client = registry.client(Owner::default(), authorization);
+        for _ in 0..2 {
+            assert_eq!(shown(&mut Decoder::new(Some(client.clone())), Part::Value, ORDER).await, ORDER_JSON);
+        }
+        let requests = std::mem::take(&mut *servers.requests.lock());
+        let sent = requests.iter().map(|it| it.lines().find_map(|line| line.strip_prefix("authorization: ")));
+        assert_eq!(Vec::from_iter(sent), [authorization; 2]);
+    }
+    let client = registry.client(Owner::default(), Some("Bearer alice"));
+    assert!(client.versions("locked").await.unwrap_err().to_string().contains("does not accept your login"));
+    assert!(client.versions("forbidden").await.unwrap_err().to_string().contains("permission on the subject"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,6 +35,7 @@ pub(crate) enum Section {
     Overview,
     Brokers,
     Topics,
+    Schemas,
     Groups,
     Transactions,
     Mirrors,
@@ -45,10 +46,11 @@ pub(crate) enum Section {
 }
 
 impl Section {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Overview,
         Self::Brokers,
         Self::Topics,
+        Self::Schemas,
         Self::Groups,
         Self::Transactions,
         Self::Mirrors,
@@ -68,6 +70,7 @@ impl Section {
             Self::Overview => ("Overview", "/"),
             Self::Brokers => ("Brokers", "/brokers"),
             Self::Topics => ("Topics", "/topics"),
+            Self::Schemas => ("Schemas", "/schemas"),
             Self::Groups => ("Groups", "/groups"),
             Self::Transactions => ("Transactions", "/transactions"),
             Self::Mirrors => ("Mirrors", "/mirrors"),
@@ -91,6 +94,7 @@ pub(crate) struct Page {
     tabs: Vec<Markup>,
     script: Option<&'static str>,
     outage: Markup,
+    has_schemas: bool,
     body: Markup,
 }
 
@@ -107,6 +111,7 @@ impl Page {
             tabs: Vec::new(),
             script: None,
             outage: html! {},
+            has_schemas: false,
             body,
         }
     }
@@ -138,6 +143,12 @@ impl Page {
     /// Sets the [`notice`] that says why parts of the page are unknown.
     pub(crate) fn outage(mut self, notice: Markup) -> Self {
         self.outage = notice;
+        self
+    }
+
+    /// Gives the navigation an entry for schemas.
+    pub(crate) fn with_schemas(mut self) -> Self {
+        self.has_schemas = true;
         self
     }
 
@@ -181,7 +192,10 @@ pub(crate) fn document(frame: &Frame<'_>, page: &Page) -> Markup {
         (DOCTYPE)
         html lang="en" {
             head { (head(frame, &page.full_title())) (script(frame, page)) }
-            body.locked[frame.is_locked] { (masthead(frame, page.section)) main #main tabindex="-1" { (content(frame, page)) } }
+            body.locked[frame.is_locked] {
+                (masthead(frame, page.section, page.has_schemas))
+                main #main tabindex="-1" { (content(frame, page)) }
+            }
         }
     }
 }
@@ -199,7 +213,7 @@ pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> S
         html lang="en" {
             head { (head(frame, "Waiting · Dohle")) }
             body {
-                (masthead(frame, section))
+                (masthead(frame, section, section == Some(Section::Schemas)))
                 div #waiting role="status" { (notice(Tone::Neutral, "Waiting for the cluster…", detail)) }
             }
         }
@@ -242,15 +256,20 @@ fn content(frame: &Frame<'_>, page: &Page) -> Markup {
     }
 }
 
-fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
+fn masthead(frame: &Frame<'_>, current: Option<Section>, has_schemas: bool) -> Markup {
     let prefix = frame.prefix;
+    let is_listed = |section: &Section| match section {
+        Section::Mirrors => frame.has_mirrors,
+        Section::Schemas => has_schemas,
+        _ => true,
+    };
     html! {
         header.masthead {
             a.skip href="#main" { "Skip to the content" }
             a.brand href={ (prefix) "/" } { img src={ (prefix) "/assets/icon.svg" } alt="" width="22" height="22"; "Dohle" }
             @if !frame.is_locked {
                 nav aria-label="Sections" {
-                    @for section in Section::ALL.into_iter().filter(|it| *it != Section::Mirrors || frame.has_mirrors) {
+                    @for section in Section::ALL.into_iter().filter(is_listed) {
                         @let (label, path) = section.label_and_path();
                         a href={ (prefix) (path) } aria-current=[(current == Some(section)).then_some("true")] { (label) }
                     }

@@ -11,6 +11,7 @@
 //! | `table`, `listing` | [`Table`], and the search, order and page that a [`Listing`] reads from the address |
 //! | `forms` | [`Form`], [`Field`], [`Confirmation`] |
 //! | `command` | the command that does the same as a change |
+//! | `difference` | the [`difference`](difference()) between two texts |
 //! | `values` | numbers, sizes, rates, times and names |
 //! | `chart` | [`Chart`] |
 //! | `fragments` | parts of a page that load [`later`] or keep [`refreshing`] |
@@ -18,6 +19,7 @@
 mod blocks;
 mod chart;
 mod command;
+mod difference;
 mod forms;
 mod fragments;
 mod layout;
@@ -30,6 +32,7 @@ mod values;
 pub(crate) use blocks::*;
 pub(crate) use chart::*;
 pub(crate) use command::*;
+pub(crate) use difference::*;
 pub(crate) use forms::*;
 pub(crate) use fragments::*;
 pub(crate) use layout::*;

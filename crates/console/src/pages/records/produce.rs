@@ -8,6 +8,7 @@ use dohle_record_formats::{Format, Part};
 use hyper::StatusCode;
 use maud::html;
 
+use super::encoding;
 use super::record::Place;
 use super::view::unknown_value;
 use crate::http::{Notice, PageError, PageResult, Parameters, Request, Response};
@@ -23,9 +24,10 @@ const COMMAND_BYTES_MAX: usize = 16_000;
 /// The choices of a field, each with its name in the form and its label.
 fn notations(part: &str) -> Vec<(Notation, &'static str, &'static str)> {
     let formats = Format::WRITABLE.map(|format| (Notation::Format(format), format.name(), format.label()));
+    let formats = formats.into_iter().chain([(Notation::Schema, "schema", "JSON with a schema")]);
     match part {
         "key" => [(Notation::TextOrNull, "optional", "Text, or null if empty")].into_iter().chain(formats).collect(),
-        _ => formats.into_iter().chain([(Notation::Null, "null", "Null (tombstone)")]).collect(),
+        _ => formats.chain([(Notation::Null, "null", "Null (tombstone)")]).collect(),
     }
 }
 
@@ -73,7 +75,8 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
     let topic = request.name("topic");
     let records = request.url(&["topics", topic, "records"]);
     let format_field = |part: &str, label: &str, typed: &TypedBytes| {
-        let notations = notations(part);
+        let mut notations = notations(part);
+        notations.retain(|it| it.0 != Notation::Schema || request.registry().is_some());
         let chosen = notations.iter().find(|it| it.0 == typed.notation).map_or("", |it| it.1);
         Field::select(&format!("{part}-format"), label, notations.into_iter().map(|it| (it.1, it.2))).value(chosen)
     };
@@ -87,6 +90,7 @@ fn page(request: &Request, draft: &Draft, partition: &str, error: Option<&str>) 
             (format_field("key", "Key format", &draft.key))
             (format_field("value", "Value format", &draft.value))
         }))
+        (encoding::fields(request))
         (Field::lines("headers", "Headers", 3).value(&draft.headers).placeholder("name: value").hint(
             "One on each line. For null or binary values, write a JSON list as in an export."
         ))
@@ -125,6 +129,7 @@ pub(super) async fn send(request: Request) -> PageResult {
 
 async fn produce(request: &Request, draft: &Draft) -> PageResult {
     let (topic, chosen) = (request.name("topic"), request.form().number::<i32>("partition")?);
+    let (draft, schema_remarks) = encoding::apply_schemas(request, draft.clone()).await?;
     let record = draft.record(request.now_ms()).map_err(|error| PageError::invalid(error.to_string()))?;
     let produced = produce_record(request.admin().cluster(), topic, chosen, &record, PATIENCE).await;
     let RecordMetadata { partition, offset } = produced.map_err(|error| {
@@ -143,7 +148,7 @@ async fn produce(request: &Request, draft: &Draft) -> PageResult {
         (Some(_), Some(_)) => " The command below cannot name the partition.",
         (Some(_), None) => "",
     };
-    let text = format!("The record was written to partition {partition} at offset {offset}.{remark}");
+    let text = format!("The record was written to partition {partition} at offset {offset}.{schema_remarks}{remark}");
     Ok(Response::Redirect(request.url(&["topics", topic, "records"]), Some(Notice { text, command })))
 }
 

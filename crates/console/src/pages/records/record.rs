@@ -1,7 +1,7 @@
 //! The page of one record, and the bytes of its key or value as a file.
 
 use dohle_client::Cluster;
-use dohle_record_formats::{Part, json};
+use dohle_record_formats::Part;
 use futures_util::stream::{self, StreamExt};
 use hyper::StatusCode;
 use maud::{Markup, html};
@@ -10,6 +10,7 @@ use super::PAGE_LIMITS;
 use super::rows::{self, Detail};
 use super::view::{self, View};
 use crate::http::{PageError, PageResult, Request, Response, Url};
+use crate::pages::schemas::{self, source};
 use crate::records::{
     Anchor, Content, Cursor, Direction, Ending, Entry, Findings, Job, JobKind, Limits, Scan, Selection, Selector,
     StoredRecord, Visibility,
@@ -44,7 +45,7 @@ impl Place {
             filter: None,
             ..selection
         };
-        Selector::new(selection, request.registry().cloned()).within(request.reading_budget())
+        Selector::new(selection, schemas::client(request)).within(request.reading_budget())
     }
 
     /// # Errors
@@ -167,10 +168,6 @@ async fn parts(stored: &StoredRecord, selector: &mut Selector, address: &Url) ->
 
 /// The schema of a key or a value, with its references.
 fn schema(part: &str, fetched: &Fetched) -> Markup {
-    let source = |text: &str| match text.starts_with(['{', '[']) {
-        true => html! { pre { (ui::json(&json::pretty(text))) } },
-        false => ui::code_block(text),
-    };
     let body = html! {
         (source(fetched.text()))
         @for (subject, version, text) in fetched.references() {

@@ -4,6 +4,7 @@ use dohle_record_formats::Format;
 use maud::{Markup, Render, html};
 
 use crate::http::{PageError, Parameters, Request, Url};
+use crate::pages::schemas;
 use crate::records::{
     Anchor, Cursor, Direction, Filter, FilterKind, FilterScope, Selection, Selector, Visibility, parse_time,
 };
@@ -114,7 +115,7 @@ impl View {
     }
 
     pub(super) fn selector(&self, request: &Request) -> Selector {
-        Selector::new(self.selection.clone(), request.registry().cloned()).within(request.reading_budget())
+        Selector::new(self.selection.clone(), schemas::client(request)).within(request.reading_budget())
     }
 
     /// The address of the view's first page. The search, the tail and the export are one segment below it.

@@ -14,7 +14,7 @@ use maud::{Markup, Render, html};
 use super::{Health, ReplicationFactor, Tab, describe, frame, gap, gaps, is_covered, settings, topic_url};
 use crate::http::{PageResult, Request};
 use crate::pages::brokers::{is_told, unanswered, without_coordinator, without_retries};
-use crate::pages::{changes, groups, mirrors, tiering};
+use crate::pages::{changes, groups, mirrors, schemas, tiering};
 use crate::ui::{self, Column, Emphasis, Listing, Table, Tone};
 
 /// For a topic with more partitions, only the visible ones are measured, and the page has no sums.
@@ -64,6 +64,7 @@ pub(super) async fn show(request: Request) -> PageResult {
     let body = html! {
         (ui::refreshing("figures", html! { (notices) (topic.figures()) (topic.tiered_figures()) }))
         (ui::panel("Groups", ui::later_refreshing(readers, ui::loading())))
+        (schemas::topic_panel(&request))
         (ui::refreshing("partitions", html! { (ui::panel("Partitions", table)) (copied) (tiered) }))
     };
     let action =

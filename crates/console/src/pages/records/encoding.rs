@@ -1,0 +1,81 @@
+//! The part of the form for a new record that turns JSON into a key or a value with a schema.
+
+use maud::{Markup, html};
+
+use crate::http::{PageError, Request};
+use crate::pages::schemas::{existing, parse_version, with_registry};
+use crate::records::{Draft, Notation, TypedBytes};
+use crate::ui::{self, Field};
+
+/// The fields that choose another schema than the latest one of the topic's subject.
+const CHOICES: [&str; 3] = ["subject", "version", "message"];
+
+/// The fields, with the values that a rejected form had. They are missing without a registry.
+pub(super) fn fields(request: &Request) -> Markup {
+    let row = |part: &str, label: &str| {
+        let field = |choice: &str, placeholder: &str| {
+            let name = format!("{part}-{choice}");
+            let value = request.form().get(&name).unwrap_or_default();
+            Field::text(&name, &format!("{label} {choice}")).value(value).placeholder(placeholder)
+        };
+        ui::field_row(html! {
+            (field("subject", &topic_subject(request, part)))
+            (field("version", "latest"))
+            (field("message", "The first one, in Protobuf"))
+        })
+    };
+    let summary = "Another subject, version or message for JSON with a schema";
+    html! {
+        @if request.registry().is_some() {
+            (ui::disclosure(summary, html! { (row("key", "Key")) (row("value", "Value")) }))
+        }
+    }
+}
+
+fn topic_subject(request: &Request, part: &str) -> String {
+    format!("{}-{part}", request.name("topic"))
+}
+
+/// Replaces JSON with a schema by its bytes. Also returns a sentence about each schema, with a space before it.
+pub(super) async fn apply_schemas(request: &Request, mut draft: Draft) -> Result<(Draft, String), PageError> {
+    let mut remarks = String::new();
+    for (part, typed) in [("key", &mut draft.key), ("value", &mut draft.value)] {
+        let choices = CHOICES.map(|choice| request.form().text(&format!("{part}-{choice}")));
+        if typed.notation == Notation::Schema {
+            let encoding = encode(request, part, choices, std::mem::take(&mut typed.text));
+            let (bytes, schema) = encoding.await.map_err(|error| {
+                PageError::new(error.status, format!("The record was not written. {}", error.message))
+            })?;
+            *typed = TypedBytes::hex(&bytes);
+            remarks.push_str(&format!(" Its {part} has {schema}."));
+        } else if choices.iter().any(Option::is_some) {
+            return Err(PageError::invalid(format!(
+                "A subject, version or message is chosen for the {part}. Empty these fields, or choose the format \
+                 “JSON with a schema”."
+            )));
+        }
+    }
+    Ok((draft, remarks))
+}
+
+/// Returns the payload, and the words that name its schema.
+async fn encode(
+    request: &Request,
+    part: &'static str,
+    [subject, version, message]: [Option<&str>; 3],
+    json: String,
+) -> Result<(Vec<u8>, String), PageError> {
+    let subject = subject.map_or_else(|| topic_subject(request, part), str::to_owned);
+    let wanted = parse_version(version.unwrap_or("latest"))?;
+    let message = message.map(str::to_owned);
+    let encoding = with_registry(request, |client| async move {
+        let version = existing(&client, &subject, wanted).await?;
+        let fetched = client.fetch_version(&subject, &version).await?;
+        let name = format!("version {} of the subject \"{subject}\"", version.number);
+        match fetched.schema.encode(version.id, &json, message.as_deref()) {
+            Ok(bytes) => Ok((bytes, name)),
+            Err(error) => Err(PageError::invalid(format!("The {part} does not fit {name}: {error}."))),
+        }
+    });
+    encoding.await
+}
