@@ -316,7 +316,7 @@ async fn each_failure_of_a_lookup_names_its_cause() {
         "the schema registry answers 401 Unauthorized; check the console's credentials for it",
         "the schema registry answers 307 Temporary Redirect",
         "the response of the schema registry is no schema; check its URL",
-        "the schema is invalid: expected the name of a message in line 1",
+        "the schema is invalid: expected a name in line 1, column 9",
         "the schema has the unsupported type THRIFT",
         "the schema registry has no such schema",
     ];
