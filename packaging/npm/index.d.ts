@@ -20,6 +20,8 @@ export interface Cluster {
   readonly brokers: string[]
   /** The same, as the value of `bootstrap.servers`. */
   readonly bootstrapServers: string
+  /** The URL of the schema registry, unless it is turned off. */
+  readonly schemaRegistryUrl: string | null
   /** The URL of the web console, unless it is turned off. */
   readonly console: string | null
   /** Kills a node with SIGKILL. The ids start at 1. */

@@ -53,7 +53,7 @@ async function start(options = {}) {
     child.on('error', reject)
     child.on('close', () => reject(new Error(messages.trim() || 'dohle dev has ended without a message')))
   })
-  /** @type {{ bootstrap_servers: string, console: string | null, control: string }} */
+  /** @type {{ bootstrap_servers: string, schema_registry_url: string | null, console: string | null, control: string }} */
   const addresses = JSON.parse(line)
   // A forgotten cluster must not keep the test run from ending.
   handles.forEach(handle => handle.unref())
@@ -70,6 +70,7 @@ async function start(options = {}) {
   return {
     brokers: addresses.bootstrap_servers.split(','),
     bootstrapServers: addresses.bootstrap_servers,
+    schemaRegistryUrl: addresses.schema_registry_url,
     console: addresses.console,
     kill: act('kill'),
     freeze: act('freeze'),

@@ -29,6 +29,8 @@ class Cluster:
 
     bootstrap_servers: str
     """The value of a client's `bootstrap.servers`."""
+    schema_registry_url: str | None
+    """The value of `schema.registry.url`, unless the schema registry is turned off."""
     console: str | None
     """The URL of the web console, unless it is turned off."""
 
@@ -56,6 +58,7 @@ class Cluster:
             raise DohleError("".join(self._messages).strip() or "dohle dev has ended without a message")
         addresses = json.loads(line)
         self.bootstrap_servers = addresses["bootstrap_servers"]
+        self.schema_registry_url = addresses["schema_registry_url"]
         self.console = addresses["console"]
         self._control: str = addresses["control"]
 
