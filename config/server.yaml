@@ -62,3 +62,6 @@ log:
 
 # The web console, for browsers on this machine. docs/console.md explains how to open it to others.
 #console.listener: 127.0.0.1:9480
+
+# The schema registry, for applications on this machine. docs/schema-registry.md explains its logins.
+#registry.listener: 127.0.0.1:8081
