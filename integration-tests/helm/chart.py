@@ -21,6 +21,8 @@ ADD_ONS = {
 FALLBACK_ID = re.findall(r"DEFAULT_ID=(.*)", (CHECKOUT / "packaging/container/format").read_text())[0]
 KERBEROS = "clients.authentication=sasl,clients.sasl.mechanisms={GSSAPI},clients.sasl.kerberos.existingSecret=keys"
 PLAIN = "clients.authentication=sasl,clients.sasl.mechanisms={PLAIN},clients.sasl.plain.existingSecret=users"
+REGISTRY = "registry.enabled=true,registry.existingSecret=account"
+ANONYMOUS = r"registry.config.registry\.anonymous\.access"
 MISTAKES = {
     "clusterId=": "Set clusterId",
     "clusterId=orders": "22 characters",
@@ -60,9 +62,25 @@ MISTAKES = {
     "console.enabled=true,clients.authentication=certificate,console.existingSecret=dohle-tls": "Secret of the nodes",
     r"console.enabled=true,console.config.console\.proxy\.url=https://a.example": "networkPolicy.consoleFrom",
     r"console.enabled=true,console.config.console\.listener=:80": "derives console.listener",
+    "registry.enabled=true": "Set registry.existingSecret",
+    "registry.enabled=true,clients.authentication=certificate": "Set registry.existingSecret",
+    "registry.enabled=true,registry.existingSecret=dohle-tls": "Secret of the nodes",
+    "registry.enabled=true,registry.existingSecret=dohle-admin": "password of the administrator",
+    f"{REGISTRY},registry.tlsSecret=dohle-tls": "Secret of the nodes",
+    f"{REGISTRY},registry.user=admin": "an account of its own",
+    f"{REGISTRY},registry.user=dohle": "an account of its own",
+    f"{REGISTRY},registry.replicas=0": "minimum",
+    f"{REGISTRY},{KERBEROS}": "logs in with a password",
+    f"{REGISTRY},{PLAIN},clients.sasl.plain.users={{bob}}": "add registry to clients.sasl.plain.users",
+    f"{REGISTRY},clients.authentication=certificate": "Set registry.anonymous.access",
+    f"{REGISTRY},clients.authentication=certificate,{ANONYMOUS}=none": "Set registry.anonymous.access",
+    f"{REGISTRY},{ANONYMOUS}=write": "networkPolicy.registryFrom",
+    rf"{REGISTRY},registry.config.registry\.listener=:80": "derives registry.listener",
+    rf"{REGISTRY},registry.config.registry\.ssl\.keystore\.location=/a": "from registry.tlsSecret",
 }
 WITHOUT_EFFECT = {
     "clients.authentication=certificate": "clients.admin.existingSecret",
+    "registry.tlsSecret=https": "registry",
     "external.host=kafka.example.com": "external",
     "external.loadBalancerSourceRanges={192.0.2.0/24}": "external.loadBalancerSourceRanges",
     "tls.certManager.dnsNames={kafka.example.com}": "tls.certManager",
@@ -145,6 +163,35 @@ def check_rendering() -> None:
     check("address: third\n" in services, "an annotation cannot choose by the ordinal")
 
 
+def check_registry() -> None:
+    example = [ID, f"--values={CHART}/examples/registry.yaml"]
+    only_nodes = "--show-only=templates/nodes.yaml"
+    check(render(*example, only_nodes) == render(*LEAST, only_nodes), "the registry would restart the nodes")
+    registry = render(*example, "--set=console.enabled=true", "--show-only=templates/registry.yaml")
+    secrets = set(re.findall(r'secretName: "?([\w-]+)', registry))
+    check(secrets == {"dohle-tls", "dohle-registry", "dohle-registry-tls"}, f"the registry has the Secrets {secrets}")
+    for text in ("replicas: 2\n", "keystore.location=/etc/dohle/https", "metadata.name: shop", "component: console"):
+        check(text in registry, f"the registry lacks {text}")
+    of_clients = "--set=networkPolicy.clientsFrom[0].ipBlock.cidr=192.0.2.0/24"
+    registry = render(*LEAST, f"--set={REGISTRY}", of_clients, "--show-only=templates/registry.yaml")
+    check("192.0.2.0/24" in registry, "more pods reach the registry than the brokers")
+    check("unencrypted" in notes(f"--set={REGISTRY}"), "the notes do not warn of passwords without HTTPS")
+
+    own_url = "https://dohle-registry.kafka.svc.cluster.local:8081"
+    with_certificates = f"clients.authentication=certificate,console.existingSecret=viewer,{ANONYMOUS}=read"
+    client = r"console.config.console\.schema\.registry"
+    urls = {
+        f"{ANONYMOUS}=none": [],
+        with_certificates: [own_url],
+        rf"{client}\.basic\.auth\.user\.info=a:b": [own_url],
+        rf"{ANONYMOUS}=read,{client}\.url=http://other:8081": ["http://other:8081"],
+    }
+    for values, expected in urls.items():
+        manifests = render(*example, f"--set=console.enabled=true,{values}")
+        found = re.findall(r"console\.schema\.registry\.url=(.*)", manifests)
+        check(found == expected, f"with {values}, the console uses the registries {found}")
+
+
 def check_hold() -> None:
     options = [ID, f"--values={CHART}/examples/separate-roles.yaml"]
     usual, held = render(*options), render(*options, "--set=hold=true")
@@ -168,8 +215,8 @@ def check_reused_values(folder: Path) -> None:
         shutil.copy(defaults, copy / "values.yaml")
         for example in EXAMPLES:
             reused = run("helm", "template", "dohle", copy, "--namespace=kafka", ID, "-f", example)
-            # The console's resources are the only new default that matters and is not added.
-            expected = render(ID, "-f", example, "--set=console.resources=null")
+            # The resources of the console and the registry are the only new defaults that matter and are not added.
+            expected = render(ID, "-f", example, "--set=console.resources=null,registry.resources=null")
             check(reused == expected, f"{example.name} renders differently with the defaults of {defaults.stem}")
 
 
@@ -226,6 +273,7 @@ def main() -> None:
         try:
             check_files(Path(folder))
             check_rendering()
+            check_registry()
             check_hold()
             check_reused_values(Path(folder))
             api = ControlPlane(Path(folder))

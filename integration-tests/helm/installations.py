@@ -1,6 +1,7 @@
 """Installations that take the place of the cluster of the manual, whose Secrets and my-values.yaml they use."""
 
 import base64
+import contextlib
 import http.client
 import json
 import os
@@ -17,7 +18,7 @@ from identities import PROVIDER, REALM, start_provider, start_realm
 from kubelet import SMALL_DISK, Kubelet
 from network import SUFFIX
 from pod import Pod
-from programs import CHART, PATIENCE_SECONDS, check, refused, run, shell, wait_for
+from programs import CHART, PATIENCE_SECONDS, check, printed, refused, run, shell, wait_for
 
 TIMEOUT = f"--timeout={PATIENCE_SECONDS}s"
 CA = "certificates/trust/ca.pem"
@@ -139,6 +140,35 @@ def log_in_with_every_mechanism(kubelet: Kubelet) -> None:
     refused("SCRAM-SHA-512", *tool(*logins[0]))
 
 
+def serve_schemas(kubelet: Kubelet) -> None:
+    """Follows the manual, and registers a schema as a user who is no super user."""
+    install("--values=my-values.yaml")
+    printed("The schema registry")
+    alice = ["--entity-type=users", "--entity-name=alice", "--add-config=SCRAM-SHA-512=[password=sesame]"]
+    admin("kafka-configs", "--alter", *alice)
+    admin("kafka-acls", "--add", "--allow-principal=User:alice", "--producer", "--topic=orders")
+
+    def status(method: str, path: str, login: bytes | None, body: str | None = None) -> int:
+        context = ssl.create_default_context(cafile=CA)
+        connection = http.client.HTTPSConnection(f"dohle-registry.{SUFFIX}", 8081, timeout=60, context=context)
+        headers = {"Content-Type": "application/json"}
+        if login:
+            headers["Authorization"] = f"Basic {base64.b64encode(login).decode()}"
+        with contextlib.closing(connection):
+            connection.request(method, path, body, headers)
+            return connection.getresponse().status
+
+    login = b"alice:sesame"
+    schema = json.dumps({"schema": '"string"'})
+    wait_for("a registration", lambda: status("POST", "/subjects/orders-value/versions", login, schema) == 200, 2)
+    check(status("GET", "/schemas/ids/1", login) == 200, "the registry does not serve the schema")
+    check(status("POST", "/subjects/wages-value/versions", login, schema) == 403, "the registry ignores the ACLs")
+    check(status("GET", "/subjects", None) == 401, "the registry serves callers without a login")
+    pods = [it for it in kubelet.history if "registry" in it.name and it.is_ready]
+    check(len(pods) == 2, f"{len(pods)} pods of the registry are ready")
+    check(not (pods[0].folder / "volumes/tls/tls.key").exists(), "the registry has the key of the nodes")
+
+
 def lower_the_retention_of_full_disks(full: int, restarted: int, kubelet: Kubelet) -> None:
     """The disks of the first `full` pods fill up. The first `restarted` ones restart before the upgrade."""
     config = {
@@ -217,6 +247,7 @@ def sync_with_argo_cd(kubelet: Kubelet) -> None:
 INSTALLATIONS: dict[str, Callable[[Kubelet], None]] = {
     **{name: partial(try_example, name) for name in ("separate-roles", "pool-per-zone", "one-node")},
     "sasl": log_in_with_every_mechanism,
+    "registry": serve_schemas,
     "full-disks": partial(lower_the_retention_of_full_disks, 3, 3),
     "full-disks-without-restart": partial(lower_the_retention_of_full_disks, 3, 0),
     "one-full-disk": partial(lower_the_retention_of_full_disks, 1, 0),

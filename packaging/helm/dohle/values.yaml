@@ -102,7 +102,7 @@ bucket:
   existingSecret: ""
   key: credentials
 
-# The account of the nodes and the console. The default is that of the namespace.
+# The account of the nodes, the console and the registry. The default is that of the namespace.
 serviceAccount:
   # With `create`, the default is the start of all names.
   name: ""
@@ -217,11 +217,45 @@ console:
   volumeMounts: []
   secrets: []
 
+# The schema registry, in pods of its own, at port 8081 of a Service. Callers log in as the users of the cluster.
+registry:
+  enabled: false
+  replicas: 2
+  # Its properties. If clients have certificates, callers cannot log in, so registry.anonymous.access must be `read`
+  # or `write`.
+  config: {}
+  # Its own account, which you create. The Secret is required, and its `key` has the password of `user`. If clients
+  # have certificates, it has tls.crt and tls.key instead.
+  user: registry
+  existingSecret: ""
+  key: password
+  # For HTTPS: a Secret with tls.crt and tls.key for the name of the Service. A pod reads it when it starts.
+  tlsSecret: ""
+  resources:
+    requests:
+      cpu: 50m
+      memory: 128Mi
+    # Each pod has all schemas in memory.
+    limits:
+      memory: 1Gi
+  # These are like those of `nodes`.
+  nodeSelector: {}
+  tolerations: []
+  podLabels: {}
+  podAnnotations: {}
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  secrets: []
+
 # Only the pods of the release reach the ports between nodes. The lists have peers, as in the `from` of a NetworkPolicy.
 networkPolicy:
   enabled: true
   # Empty means everyone.
   clientsFrom: []
+  # Empty means the same as clientsFrom. The console is added.
+  registryFrom: []
   # Empty means nobody.
   monitoringFrom: []
   consoleFrom: []

@@ -11,6 +11,7 @@ values that earlier charts lack. It takes the root context, and renders nothing.
   "clients" (dict "sasl" $sasl)
   "console" (dict "config" dict "existingSecret" "" "podLabels" dict "podAnnotations" dict)
   "jobs" (dict "podLabels" dict)
+  "registry" (dict "replicas" 2 "config" dict "user" "registry" "existingSecret" "" "key" "password" "tlsSecret" "" "podLabels" dict "podAnnotations" dict)
   "serviceAccount" (dict "create" false "automountToken" false)
 ) -}}
 {{- end -}}

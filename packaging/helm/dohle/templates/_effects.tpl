@@ -44,6 +44,7 @@
 {{- $manager := $values.tls.certManager -}}
 {{- $policy := $values.networkPolicy -}}
 {{- $console := $values.console -}}
+{{- $registry := $values.registry -}}
 {{- /* Each case has the values, whether any is set, whether they count, and the reason if they do not. */ -}}
 {{- range list
   (list "image.tag" $values.image.tag (not $values.image.digest) "image.digest is set")
@@ -54,10 +55,11 @@
   (list "external.loadBalancerClass" $external.loadBalancerClass (eq $external.type "LoadBalancer") "external.type is not LoadBalancer")
   (list "external.loadBalancerSourceRanges" $external.loadBalancerSourceRanges (eq $external.type "LoadBalancer") "external.type is not LoadBalancer")
   (list "external.tlsRoute" $external.tlsRoute.parentRefs (eq $external.type "TLSRoute") "external.type is not TLSRoute")
-  (list "networkPolicy" (or $policy.clientsFrom $policy.monitoringFrom $policy.consoleFrom) $policy.enabled "it is not enabled")
+  (list "networkPolicy" (or $policy.clientsFrom $policy.monitoringFrom $policy.consoleFrom $policy.registryFrom) $policy.enabled "it is not enabled")
   (list "serviceAccount.annotations" $values.serviceAccount.annotations $values.serviceAccount.create "the chart does not create the account")
   (list "console" (or $console.config $console.existingSecret $policy.consoleFrom) $console.enabled "it is not enabled")
   (list "console.existingSecret" $console.existingSecret (eq $values.clients.authentication "certificate") "viewers log in themselves")
+  (list "registry" (or $registry.config $registry.existingSecret $registry.tlsSecret $policy.registryFrom) $registry.enabled "it is not enabled")
 -}}
   {{- if and (index . 1) (not (index . 2)) -}}
     {{- $found = append $found (printf "%s has no effect, because %s." (first .) (last .)) -}}

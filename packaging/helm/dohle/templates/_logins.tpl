@@ -10,10 +10,13 @@
 {{- without (include "dohle.mechanisms" . | fromJsonArray) "OAUTHBEARER" "GSSAPI" | first | default "" -}}
 {{- end -}}
 
+{{- define "dohle.loginModule" -}}
+org.apache.kafka.common.security.{{ eq (include "dohle.passwordMechanism" .) "PLAIN" | ternary "plain.PlainLoginModule" "scram.ScramLoginModule" }}
+{{- end -}}
+
 {{/* The administrator's account for that mechanism. */}}
 {{- define "dohle.login" -}}
-{{- $module := eq (include "dohle.passwordMechanism" .) "PLAIN" | ternary "plain.PlainLoginModule" "scram.ScramLoginModule" -}}
-org.apache.kafka.common.security.{{ $module }} required {{ include "dohle.account" . }};
+{{ include "dohle.loginModule" . }} required {{ include "dohle.account" . }};
 {{- end -}}
 
 {{- define "dohle.account" -}}

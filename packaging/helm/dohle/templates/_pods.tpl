@@ -1,4 +1,4 @@
-{{/* What the pods of nodes, the console, Jobs and the test have in common. Each template takes the root context, unless it says otherwise. */}}
+{{/* What the pods of nodes, the console, the registry, Jobs and the test have in common. Each template takes the root context, unless it says otherwise. */}}
 
 {{- define "dohle.podAccount" -}}
 automountServiceAccountToken: {{ .Values.serviceAccount.automountToken }}
@@ -43,7 +43,7 @@ securityContext:
         path: password
 {{- end -}}
 
-{{/* These two take a pool or the values of the console, and give the mounts and the volumes that the user has added. */}}
+{{/* These two take a pool or the values of the console or the registry, and give the mounts and the volumes that the user has added. */}}
 {{- define "dohle.ownMounts" -}}
 {{- range $number, $secret := .secrets }}
 - {name: secret-{{ $number }}, mountPath: /etc/dohle/secrets/{{ $secret }}, readOnly: true}
