@@ -40,7 +40,7 @@ DOHLE := $(CARGO_TARGET_DIR)/quick/dohle
 # Cargo enables the features of dependencies that the selected packages ask for, so all builds of these two programs select both.
 BUILD := cargo build --profile quick --locked --package dohle --package dohle-bench
 # Together with their dependencies, these are nearly all crates of the broker that can be compiled without RocksDB.
-LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console storage tools)
+LIBRARIES := --lib $(addprefix --package dohle-,broker certificates console schema-registry storage tools)
 # The broker of the packages, which takes longer to build because it is optimised across crates.
 DIST := $(PRODUCTS)/dist/dohle
 # Builds the programs that come with the integration tests. Asking for a small test gives their dependencies the features that they have
@@ -161,6 +161,10 @@ simulate-mirroring: setup ## The same as simulate, with cheaper scenarios that a
 .PHONY: simulate-damage
 simulate-damage: setup ## The same as simulate, with cheaper scenarios that all damage replicas
 	$(SIMULATE) chaos::simulate_damage
+
+.PHONY: schema-judges
+schema-judges: setup ## Compare our Avro with Confluent's classes, and our Protobuf with protoc (needs Java, Maven and Python)
+	cargo test --locked --workspace --test avro_judge --test protobuf_judge -- --ignored
 
 .PHONY: equal-meaning
 equal-meaning: setup ## Administer Kafka 3.9, 4.3 and 4.4 at random, and compare our metadata with their checkpoints (SEED)

@@ -56,7 +56,9 @@ const ALLOWED: [(&str, &[&str]); 43] = [
     ("kerberos", &["java-regex", "seams", "security"]),
     // Tries what it has written with the code of nodes and clients.
     ("certificates", &["seams", "tls"]),
-    ("record-formats", &["protocol"]),
+    ("schemas", &[]),
+    ("record-formats", &["protocol", "schemas"]),
+    ("schema-registry", &["client", "http", "model", "protocol", "schemas", "seams", "security", "tls"]),
     ("telemetry", &["config", "http", "model", "network", "protocol", "record-formats", "seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
@@ -199,6 +201,8 @@ const BELOW_CLI: [&str; 18] = [
     "broker",
     "client",
     "console",
+    "http",
+    "schema-registry",
     "security",
     "certificates",
     "tls",

@@ -38,6 +38,9 @@ pub(crate) enum Command {
     /// Serve the web console for a cluster of Dohle or Apache Kafka
     #[command(long_about = None, after_help = CONSOLE_HELP)]
     Console(ConsoleOptions),
+    /// Serve a schema registry for a cluster of Dohle or Apache Kafka
+    #[command(long_about = None, after_help = crate::registry::HELP)]
+    Registry(crate::registry::RegistryOptions),
     /// Format and inspect the log directories of a node
     #[command(subcommand)]
     Storage(StorageCommand),

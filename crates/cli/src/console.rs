@@ -8,24 +8,20 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use dohle_client::Properties;
-use dohle_config::property::{Scope, properties};
-use dohle_config::{Origin, Settings};
+use dohle_config::Settings;
 use dohle_console::{ClusterAccess, Console, Identity};
+use dohle_schema_registry::Registry;
 use dohle_seams::live::LiveDisk;
 use dohle_seams::{Disk, Environment};
 use dohle_security::SaslMechanism;
 use tokio::runtime::Builder;
 
+use crate::client_service::CONSOLE;
 use crate::command_line::ConsoleOptions;
-use crate::configuration::{self, HostSource};
-use crate::logging;
 use crate::signals::Signals;
 use crate::tcp_network::TcpConnector;
+use crate::{configuration, logging};
 
-/// The beginning of the names of all properties of the console.
-const PREFIX: &str = "console.";
-/// The beginnings of the environment variables that set them.
-const VARIABLE_PREFIXES: [&str; 2] = ["KAFKA_CONSOLE_", "KAFKA_CFG_CONSOLE_"];
 /// The client properties that contain credentials for SASL, or lead to them.
 const CREDENTIALS: [&str; 2] = ["sasl.jaas.config", "sasl.oauthbearer.token.endpoint.url"];
 
@@ -49,92 +45,44 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The `console.*` properties of the file, the environment variables and the options. As in a node, the later ones take
-/// precedence.
+/// Lets a console use the registry of its own process, unless its settings name one.
+pub(crate) fn with_registry(settings: dohle_console::Settings, registry: Option<&Registry>) -> dohle_console::Settings {
+    match registry {
+        Some(registry) => settings.with_own_registry(registry.url(), registry.has_logins()),
+        None => settings,
+    }
+}
+
 fn written_settings(
     disk: &dyn Disk,
     options: &ConsoleOptions,
     variables: impl Iterator<Item = (String, String)>,
 ) -> anyhow::Result<Settings> {
-    let mut settings = match &options.config {
-        Some(path) => configuration::read(disk, path)?,
-        None => Settings::default(),
-    };
-    let own = variables.filter(|(name, _)| VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)));
-    let report = settings.set_environment(own);
-    if !report.used.is_empty() {
-        tracing::info!("settings from environment variables: {}", report.used.join(", "));
-    }
-    if !report.ignored.is_empty() {
-        // This is no error, because Kubernetes sets such variables for a service with the name kafka-console.
-        tracing::warn!("these variables name no property, and are ignored: {}", report.ignored.join(", "));
-    }
     let hosts = Some(options.hosts.join(",")).filter(|hosts| !hosts.is_empty());
-    for (property, name, value) in [
+    let of_options = [
         ("console.listener", "--listen", options.listen.clone()),
         ("console.read.only", "--read-only", options.read_only.then(|| "true".to_owned())),
         ("console.proxy.url", "--proxy-url", options.proxy_url.clone()),
         ("console.hosts", "--hosts", hosts),
         ("console.schema.registry.url", "--schema-registry", options.schema_registry.clone()),
-    ] {
-        value.iter().for_each(|value| settings.set(property, value, Origin::Option { name }));
-    }
-    settings.resolve_references(&HostSource(disk));
-    settings.check()?;
-    settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let mut foreign = Vec::new();
-    for (name, setting) in settings.iter().filter(|(name, _)| !name.starts_with("config.providers")) {
-        if !name.starts_with(PREFIX) || name == in_node::BROKER_LISTENER {
-            foreign.push(name);
-        } else if properties().find(Scope::Dohle, name).is_none() {
-            // It may be a misspelled protection.
-            bail!("{}: unknown property {name}", setting.origin);
-        } else if let Some(slip) = &setting.slip {
-            tracing::warn!("{}: {name}: {slip}", setting.origin);
-        }
-    }
-    if !foreign.is_empty() {
-        // Their names are left out: a line without a name may be the rest of a password.
-        tracing::warn!(
-            count = foreign.len(),
-            "properties in --config have no effect: it is for console.*, and --command-config for those of the client"
-        );
-    }
-    Ok(settings)
+    ];
+    CONSOLE.written_settings(disk, options.config.as_deref(), variables, &of_options)
 }
 
 fn cluster_access(disk: &dyn Disk, options: &ConsoleOptions) -> anyhow::Result<ClusterAccess> {
     let (mut properties, mut identity) = (Properties::default(), Identity::Anonymous);
-    let file = options.command_config.as_ref().map(|path| (path, path.display().to_string()));
-    if let Some((path, shown)) = &file {
-        let bytes = disk.read_to_end(path).with_context(|| format!("cannot read {shown}"))?;
-        properties = client_properties(&bytes).with_context(|| shown.clone())?;
+    if let Some(path) = &options.command_config {
+        properties = CONSOLE.read_client(disk, path)?;
         identity = identity_in(&properties)?;
     }
-    match &options.bootstrap_server {
-        Some(servers) => properties.set("bootstrap.servers", servers),
-        None if properties.get("bootstrap.controllers").is_some() => {
-            bail!("the console needs brokers instead of bootstrap.controllers: name one with --bootstrap-server")
-        }
-        None => properties.set_default("bootstrap.servers", "localhost:9092"),
-    }
+    CONSOLE.set_brokers(&mut properties, options.bootstrap_server.as_deref())?;
     // A viewer's commands need a file with their own account.
     let shown = if matches!(identity, Identity::Viewer(_)) {
         Some(in_node::CLIENT_FILE.to_owned())
     } else {
-        file.map(|it| it.1)
+        options.command_config.as_ref().map(|path| path.display().to_string())
     };
     Ok(ClusterAccess::new(properties, identity, shown))
-}
-
-/// Reads the file of `--command-config`. A client would pass over a protection such as `console.read.only` in it.
-fn client_properties(bytes: &[u8]) -> anyhow::Result<Properties> {
-    let client = Properties::from_file(bytes)?.resolved();
-    let is_of_console = |name: &&str| name.starts_with(PREFIX) && properties().find(Scope::Dohle, name).is_some();
-    if let Some(name) = client.iter().map(|(name, _)| name).find(is_of_console) {
-        bail!("{name} is not a property of a client: move it to the file of --config");
-    }
-    Ok(client)
 }
 
 /// Viewers log in if the file asks for SASL and has no credentials for it.
@@ -163,7 +111,7 @@ mod tests {
     use crate::command_line::{Command, CommandLine};
 
     fn identity(lines: &str) -> anyhow::Result<Identity> {
-        identity_in(&client_properties(lines.as_bytes())?)
+        identity_in(&CONSOLE.client_properties(lines.as_bytes())?)
     }
 
     #[test]

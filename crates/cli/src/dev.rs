@@ -25,9 +25,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use dohle_client::Properties;
 use dohle_config::Settings;
 use dohle_console::{ClusterAccess, Console, Identity};
+use dohle_schema_registry::Registry;
 use dohle_seams::Environment;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
@@ -100,7 +100,8 @@ async fn serve(
     requests: &mut StopRequests,
 ) -> anyhow::Result<ExitCode> {
     cluster.start_all()?;
-    let console = start_console(overrides, &cluster.layout)?;
+    let registry = start_registry(overrides, &cluster.layout)?;
+    let console = start_console(overrides, &cluster.layout, registry.as_ref())?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("there is no free port")?;
     let probe = Probe::new(cluster)?;
     tokio::select! {
@@ -115,7 +116,12 @@ async fn serve(
         }
         _ = requests.next() => bail!("stopped before the cluster was ready"),
     }
-    let addresses = Addresses { cluster, console: console.as_ref().map(Console::url), control: listener.local_addr()? };
+    let addresses = Addresses {
+        cluster,
+        console: console.as_ref().map(Console::url),
+        registry: registry.as_ref().map(Registry::url),
+        control: listener.local_addr()?,
+    };
     match (options.json, options.command.is_empty()) {
         // The program that has asked for them may have ended.
         (true, _) => writeln!(io::stdout(), "{}", addresses.json()).context("cannot print the addresses")?,
@@ -138,7 +144,26 @@ async fn serve(
     }
 }
 
-fn start_console(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option<Console>> {
+/// It creates its topic only with the first schema, so a test that does not use it sees nothing of it.
+fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option<Registry>> {
+    const LISTENER: &str = "registry.listener";
+    let property = |name: &str| match overrides.get(name) {
+        None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => Some("127.0.0.1:0".to_owned()),
+        setting => setting.map(|setting| setting.value.clone()),
+    };
+    let settings = match property(LISTENER) {
+        Some(address) if address.is_empty() => return Ok(None),
+        Some(_) => dohle_schema_registry::Settings::read(&property)?,
+        None => dohle_schema_registry::Settings::read(&property)?.on_any_port(),
+    };
+    Ok(Some(Registry::start(settings, layout.client())?))
+}
+
+fn start_console(
+    overrides: &Settings,
+    layout: &Layout,
+    registry: Option<&Registry>,
+) -> anyhow::Result<Option<Console>> {
     const LISTENER: &str = "console.listener";
     let property = |name: &str| match overrides.get(name) {
         None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => Some("127.0.0.1:0".to_owned()),
@@ -149,9 +174,8 @@ fn start_console(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option
     }
     let environment = Environment::live(Handle::current(), Handle::current());
     let settings = dohle_console::Settings::read(&property, Arc::new(TcpConnector), environment)?;
-    let mut client = Properties::default();
-    client.set("bootstrap.servers", &layout.bootstrap_servers());
-    Ok(Some(Console::start(settings, ClusterAccess::new(client, Identity::Anonymous, None))?))
+    let settings = crate::console::with_registry(settings, registry);
+    Ok(Some(Console::start(settings, ClusterAccess::new(layout.client(), Identity::Anonymous, None))?))
 }
 
 /// Waits for a node that ends by itself, and returns its id, its exit status and the end of its log.

@@ -10,6 +10,7 @@ mod allocator;
 #[cfg(target_os = "linux")]
 mod cgroup;
 mod check_join;
+mod client_service;
 mod command_line;
 mod configuration;
 mod console;
@@ -25,6 +26,7 @@ mod mirror_security;
 mod monitoring;
 mod open_port;
 mod process_metrics;
+mod registry;
 mod restore;
 mod server;
 mod signals;
@@ -92,6 +94,7 @@ pub fn main(commit: &'static str) -> ExitCode {
         Command::DeadLetters(options) => Ok(dohle_tools::dead_letters(options)),
         Command::Mirror(options) => Ok(dohle_tools::mirror(options)),
         Command::Console(options) => console::run(options),
+        Command::Registry(options) => registry::run(options),
         Command::Certificates(options) => {
             dohle_certificates::run(options, LiveClock.now_ms(), &mut std::io::stdout().lock())
                 .map(|()| ExitCode::SUCCESS)

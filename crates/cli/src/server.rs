@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::command_line::ServerOptions;
 use crate::console::in_node::PendingConsole;
 use crate::monitoring::Monitoring;
+use crate::registry::in_node::PendingRegistry;
 use crate::signals::Signals;
 use crate::tcp_network::TcpNetwork;
 use crate::{advertised_names, allocator, configuration, empty_directories, log_queue, logging, tcp_network, version};
@@ -76,11 +77,12 @@ pub(crate) fn run(options: &ServerOptions, started: Instant) -> anyhow::Result<E
     advertised_names::apply(&mut config, &LiveDisk);
     let has_file = options.config.is_some();
     let console = PendingConsole::new(&config, has_file, &environment)?;
+    let registry = PendingRegistry::new(&config)?;
     empty_directories::format(&LiveDisk, &config, options.config.as_ref())?;
     let cluster_id = log_directories::settle(Arc::new(LiveDisk), &LiveRandomness, &config, !has_file)?;
     empty_directories::check_cluster(&config, &cluster_id)?;
     let start = StartParameters { config, cluster_id, environment, loggers, open_files_max };
-    let code = control.block_on(serve(start, console, signals, started));
+    let code = control.block_on(serve(start, console, registry, signals, started));
     // If this takes too long, a second signal ends the process.
     data.shutdown(THREADS_END);
     control.shutdown_timeout(THREADS_END);
@@ -139,6 +141,7 @@ fn raise_open_files_limit() -> Option<u64> {
 async fn serve(
     start: StartParameters,
     console: Option<PendingConsole>,
+    registry: Option<PendingRegistry>,
     mut signals: Signals,
     started: Instant,
 ) -> anyhow::Result<ExitCode> {
@@ -152,8 +155,9 @@ async fn serve(
         }
     };
     monitoring.observe(node.monitor());
-    // Only now, so that it cannot take the port of one of the node's listeners.
-    let console = console.and_then(|console| console.start(node.listeners()));
+    // Only now, so that they cannot take the port of one of the node's listeners.
+    let registry = registry.and_then(|registry| registry.start(node.listeners()));
+    let console = console.and_then(|console| console.start(node.listeners(), registry.as_ref()));
     announce(&config, &cluster_id, &node, started);
     tell_service_manager(NotifyState::Ready);
     let signal = tokio::select! {
@@ -173,9 +177,12 @@ async fn serve(
         tell_service_manager(NotifyState::Custom(&extension));
     }
     let shutdown = async {
-        // First, so that the node does not wait for the console's fetches.
+        // First, so that the node does not wait for their fetches.
         if let Some(console) = console {
             console.shutdown().await;
+        }
+        if let Some(registry) = registry {
+            registry.shutdown().await;
         }
         node.shutdown().await;
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dohle_config::MemoryBudget;
 use dohle_http::server::{KEY_STORE, ListenerAddress, ip_address, server_tls};
 use dohle_network::Connect;
-use dohle_seams::Environment;
+use dohle_seams::{Environment, Offload};
 use dohle_tls::ServerTls;
 use hyper::Uri;
 use hyper::http::uri::Authority;
@@ -69,6 +69,9 @@ pub struct Settings {
     pub(crate) is_read_only: bool,
     pub(crate) registry: Option<Arc<Registry>>,
     pub(crate) reading: Arc<ReadingBudget>,
+    /// For the client of a registry that starts later.
+    network: Arc<dyn Connect>,
+    offload: Arc<dyn Offload>,
 }
 
 impl Settings {
@@ -115,6 +118,8 @@ impl Settings {
             is_read_only,
             registry,
             reading: Arc::default(),
+            network,
+            offload: environment.offload,
         })
     }
 
@@ -123,6 +128,28 @@ impl Settings {
     pub fn within(mut self, budget: Option<MemoryBudget>) -> Self {
         if let Some(budget) = budget {
             self.reading = Arc::new(ReadingBudget::within(budget));
+        }
+        self
+    }
+
+    /// Uses the schema registry of the same process, unless the properties name one. With `has_logins`, it gets the
+    /// credentials of each viewer.
+    #[must_use]
+    pub fn with_own_registry(mut self, url: &str, has_logins: bool) -> Self {
+        if self.registry.is_some() {
+            return self;
+        }
+        if url.starts_with("https:") {
+            // Its certificate names another host than this address.
+            tracing::info!("the console shows schemas once console.schema.registry.url names the registry");
+            return self;
+        }
+        let property = |name: &str| (name == "schema.registry.url").then(|| url.to_owned());
+        match Registry::new(&property, &self.network, &self.offload) {
+            Ok(own) => {
+                self.registry = own.map(|it| if has_logins { it.with_viewer_logins() } else { it }).map(Arc::new)
+            }
+            Err(error) => tracing::warn!(%error, "the console cannot use the schema registry"),
         }
         self
     }

@@ -1,31 +1,25 @@
 //! The console within a node. It is an ordinary client of one of the node's listeners, and gets none of the node's
 //! credentials.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use dohle_client::Properties;
-use dohle_config::{AdvertisedAddress, Listener, SecurityProtocol, ServerConfig};
+use dohle_config::{Listener, SecurityProtocol, ServerConfig};
 use dohle_console::{ClusterAccess, Console, Identity, Settings};
+use dohle_schema_registry::Registry;
 use dohle_seams::Environment;
 use dohle_security::SaslMechanism;
 
-use super::PREFIX;
+use crate::client_service::{CONSOLE, bootstrap_server, client_of_listener, requires_certificate};
 use crate::tcp_network::TcpConnector;
 
 const LISTENER: &str = "console.listener";
 /// The property that names the listener to connect to.
-pub(super) const BROKER_LISTENER: &str = "console.broker.listener.name";
+const BROKER_LISTENER: &str = "console.broker.listener.name";
 /// Stands for a viewer's own file in the commands on the pages.
 pub(super) const CLIENT_FILE: &str = "client.properties";
-/// The settings of a listener that its clients need to trust it. They contain no key.
-const TRUST: [&str; 4] = [
-    "ssl.truststore.location",
-    "ssl.truststore.password",
-    "ssl.truststore.certificates",
-    "ssl.endpoint.identification.algorithm",
-];
 
 /// A console whose settings are checked, and that waits for its node to be ready.
 pub(crate) struct PendingConsole {
@@ -48,12 +42,12 @@ impl PendingConsole {
         let values = config.static_values();
         let address = values.get(LISTENER).map(|address| address.trim());
         if address.map_or(has_file, str::is_empty) {
-            if address.is_none() && values.keys().any(|name| name.starts_with(PREFIX)) {
+            if address.is_none() && values.keys().any(|name| CONSOLE.owns(name)) {
                 tracing::warn!("the console's properties have no effect without {LISTENER}");
             }
             return Ok(None);
         }
-        let client = broker_listener(config).and_then(|listener| Ok((listener, client_of(config, listener)?)));
+        let client = CONSOLE.broker_listener(config).and_then(|listener| Ok((listener, client_of(config, listener)?)));
         let (listener, (properties, identity)) = match client {
             Ok(client) => client,
             // Nobody has asked for the default console, and brokers and controllers may share their variables.
@@ -70,39 +64,16 @@ impl PendingConsole {
 
     /// Starts the console, and logs its address. `bound` has the addresses of the node's listeners by their names. A
     /// node also works without a console, so an error such as a busy port is only logged.
-    pub(crate) fn start(self, bound: &[(String, SocketAddr)]) -> Option<Console> {
+    pub(crate) fn start(self, bound: &[(String, SocketAddr)], registry: Option<&Registry>) -> Option<Console> {
         let Self { settings, listener, mut properties, identity } = self;
-        let (_, bound) = bound.iter().find(|(name, _)| *name == listener.name)?;
-        properties.set("bootstrap.servers", &bootstrap_server(&listener.advertised, *bound));
+        let settings = super::with_registry(settings, registry);
+        properties.set("bootstrap.servers", &bootstrap_server(&listener, bound)?);
         let file = (listener.protocol != SecurityProtocol::Plaintext).then(|| CLIENT_FILE.to_owned());
         Console::start(settings, ClusterAccess::new(properties, identity, file))
             .inspect(|console| tracing::info!("the console is at {}", console.url()))
             .inspect_err(|error| tracing::warn!("there is no console: {error}"))
             .ok()
     }
-}
-
-/// The listener that the operator has named. Otherwise one with logins, so that the ACLs of each viewer count: that of
-/// the clients rather than that of the brokers. Among those without logins, that of the brokers comes first, because a
-/// node can surely reach it.
-fn broker_listener(config: &ServerConfig) -> anyhow::Result<&Listener> {
-    let mut advertised = config.listeners.iter().filter(|it| it.advertised != AdvertisedAddress::Nowhere);
-    if let Some(name) = config.static_values().get(BROKER_LISTENER).map(|name| name.trim()).filter(|it| !it.is_empty())
-    {
-        let named = advertised.find(|listener| listener.name.eq_ignore_ascii_case(name));
-        return named.with_context(|| format!("{BROKER_LISTENER}: this broker advertises no listener {name}"));
-    }
-    let rank = |listener: &&Listener| {
-        let (has_sasl, is_for_brokers) =
-            (listener.protocol.has_sasl(), listener.name == config.inter_broker_listener_name);
-        (requires_certificate(config, listener), !has_sasl, has_sasl == is_for_brokers)
-    };
-    advertised.min_by_key(rank).context("this node is not a broker")
-}
-
-fn requires_certificate(config: &ServerConfig, listener: &Listener) -> bool {
-    listener.protocol.has_tls()
-        && crate::tls_settings::client_auth(config, &listener.name) == dohle_tls::ClientAuth::Required
 }
 
 /// The properties of a client of this listener, without its address, and who that client is.
@@ -114,11 +85,7 @@ fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Prop
              to another listener, or run `dohle console --command-config FILE`"
         );
     }
-    let mut properties = Properties::default();
-    properties.set("security.protocol", listener.protocol.name());
-    for property in TRUST.into_iter().filter(|_| listener.protocol.has_tls()) {
-        config.text_of_listener(name, property).iter().for_each(|value| properties.set(property, value));
-    }
+    let properties = client_of_listener(config, listener);
     if !listener.protocol.has_sasl() {
         return Ok((properties, Identity::Anonymous));
     }
@@ -129,18 +96,6 @@ fn client_of(config: &ServerConfig, listener: &Listener) -> anyhow::Result<(Prop
         bail!("the listener {name} has no mechanism with a password or token, which viewers could enter");
     }
     Ok((properties, Identity::Viewer(mechanisms)))
-}
-
-/// The advertised address, which the node's certificate names and the viewer's commands need.
-fn bootstrap_server(advertised: &AdvertisedAddress, bound: SocketAddr) -> String {
-    match advertised {
-        AdvertisedAddress::Address { host, port } => {
-            let port = if *port == 0 { bound.port() } else { *port };
-            AdvertisedAddress::Address { host: host.clone(), port }.to_string()
-        }
-        _ if bound.ip().is_unspecified() => SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()).to_string(),
-        _ => bound.to_string(),
-    }
 }
 
 #[cfg(test)]

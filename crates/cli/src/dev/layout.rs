@@ -3,13 +3,15 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use dohle_client::Properties;
 use dohle_config::{ServerConfig, Settings};
 use dohle_seams::live::LiveDisk;
 
+use crate::client_service::{CONSOLE, REGISTRY};
 use crate::configuration::HostSource;
 
 /// The properties that `--override` cannot set, with the option that does, if there is one.
-const OWN_PROPERTIES: [(&str, Option<&str>); 18] = [
+const OWN_PROPERTIES: [(&str, Option<&str>); 20] = [
     ("listeners", Some("--port")),
     ("advertised.listeners", Some("--port")),
     ("log.dir", Some("--data")),
@@ -28,6 +30,8 @@ const OWN_PROPERTIES: [(&str, Option<&str>); 18] = [
     ("inter.broker.listener.name", None),
     ("security.inter.broker.protocol", None),
     ("console.broker.listener.name", None),
+    ("registry.broker.listener.name", None),
+    ("registry.command.config", None),
 ];
 
 /// The most controllers, and the most replicas that a topic gets by default.
@@ -65,6 +69,13 @@ impl Layout {
         self.ids().map(|id| self.address(id)).collect::<Vec<_>>().join(",")
     }
 
+    /// The properties of a client of the cluster.
+    pub(super) fn client(&self) -> Properties {
+        let mut properties = Properties::default();
+        properties.set("bootstrap.servers", &self.bootstrap_servers());
+        properties
+    }
+
     /// The properties of a node as `NAME=VALUE`. Later ones replace earlier ones.
     pub(super) fn properties(&self, id: u8, log_dir: &Path) -> anyhow::Result<Vec<String>> {
         let log_dir = log_dir.to_str().filter(|path| !path.contains(','));
@@ -96,9 +107,10 @@ impl Layout {
             properties.push(format!("{topic}.num.partitions={node_count}"));
             properties.push(format!("{topic}.replication.factor={replicas}"));
         }
-        // The console runs in `dohle dev` itself, so that it survives every node.
-        properties.extend(self.overrides.iter().filter(|text| !text.trim_start().starts_with("console.")).cloned());
-        properties.push("console.listener=".to_owned());
+        // The console and the registry run in `dohle dev` itself, so that they survive every node.
+        let is_for_nodes = |text: &&String| ![CONSOLE, REGISTRY].iter().any(|service| service.owns(text.trim_start()));
+        properties.extend(self.overrides.iter().filter(is_for_nodes).cloned());
+        properties.extend(["console.listener=".to_owned(), "registry.listener=".to_owned()]);
         Ok(properties)
     }
 }

@@ -16,7 +16,7 @@ pub(super) const CONTROL_VARIABLE: &str = "DOHLE_DEV_CONTROL";
 
 const EXAMPLES: &str = "\
 Examples:
-  dohle dev --topic orders:3               a broker on localhost:9092 and its console, until Ctrl-C
+  dohle dev --topic orders:3               a broker on localhost:9092, a schema registry and the console, until Ctrl-C
   dohle dev --nodes 3 -- go test ./...     a cluster for as long as the command runs
   dohle dev kill 2                         within that command: kill node 2";
 
@@ -26,8 +26,8 @@ Examples:
 /// at the end unless --data names a folder. They end with this process, and this process ends with the one that has
 /// started it.
 ///
-/// A COMMAND runs once all topics have leaders. It gets the addresses in KAFKA_BOOTSTRAP_SERVERS, DOHLE_DEV_CONSOLE and
-/// DOHLE_DEV_CONTROL, and its exit status becomes that of dohle dev.
+/// A COMMAND runs once all topics have leaders. It gets the addresses in KAFKA_BOOTSTRAP_SERVERS, SCHEMA_REGISTRY_URL,
+/// DOHLE_DEV_CONSOLE and DOHLE_DEV_CONTROL, and its exit status becomes that of dohle dev.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use dohle_client::admin::{Execution, NewTopic};
-use dohle_client::{Admin, ClientError, Cluster, Properties, Route};
+use dohle_client::{Admin, ClientError, Cluster, Route};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
@@ -32,10 +32,9 @@ pub(super) struct Probe<'a> {
 
 impl<'a> Probe<'a> {
     pub(super) fn new(cluster: &'a DevCluster<'a>) -> anyhow::Result<Self> {
-        let mut properties = Properties::default();
-        properties.set("bootstrap.servers", &cluster.layout.bootstrap_servers());
         // Refused connections are expected here.
-        let client = Cluster::new(&properties, "dohle-dev", |_| {}).map_err(|error| anyhow!(error.message()))?;
+        let client =
+            Cluster::new(&cluster.layout.client(), "dohle-dev", |_| {}).map_err(|error| anyhow!(error.message()))?;
         Ok(Self { cluster, client })
     }
 

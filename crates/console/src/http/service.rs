@@ -9,9 +9,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dohle_http::server::{Addresses, LoginAttempts};
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use dohle_http::server::{Addresses, LoginAttempts};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW};
 use hyper::http::request::Parts;

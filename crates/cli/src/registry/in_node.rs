@@ -1,0 +1,99 @@
+//! The schema registry within a node. It is an ordinary client of one of the node's listeners, and gets none of the
+//! node's credentials.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use dohle_client::Properties;
+use dohle_config::{Listener, ServerConfig};
+use dohle_schema_registry::{Registry, Settings};
+use dohle_seams::live::LiveDisk;
+
+use crate::client_service::{REGISTRY, bootstrap_server, client_of_listener, requires_certificate};
+
+const LISTENER: &str = "registry.listener";
+const CLIENT_FILE: &str = "registry.command.config";
+
+/// A registry whose settings are checked, and that waits for its node to be ready.
+pub(crate) struct PendingRegistry {
+    settings: Settings,
+    listener: Listener,
+    properties: Properties,
+}
+
+impl PendingRegistry {
+    /// `None` if the node has no registry. Blocks.
+    ///
+    /// # Errors
+    /// If the operator has asked for a registry that cannot work.
+    pub(crate) fn new(config: &ServerConfig) -> anyhow::Result<Option<Self>> {
+        let values = config.static_values();
+        let text = |name: &str| values.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+        if text(LISTENER).is_none() {
+            if !values.contains_key(LISTENER) && values.keys().any(|name| REGISTRY.owns(name)) {
+                tracing::warn!("the schema registry's properties have no effect without {LISTENER}");
+            }
+            return Ok(None);
+        }
+        // Brokers and controllers may share their variables.
+        if config.listeners.is_empty() {
+            tracing::info!("there is no schema registry: this node is not a broker");
+            return Ok(None);
+        }
+        let listener = REGISTRY.broker_listener(config).context("cannot serve the schema registry")?;
+        let mut properties = client_of_listener(config, listener);
+        match text(CLIENT_FILE) {
+            Some(path) => properties.extend(REGISTRY.read_client(&LiveDisk, Path::new(path)).context(CLIENT_FILE)?),
+            None => ensure!(
+                !listener.protocol.has_sasl() && !requires_certificate(config, listener),
+                "the schema registry needs an account of its own for the listener {}: name a file with it in {CLIENT_FILE}",
+                listener.name
+            ),
+        }
+        let settings = Settings::read(&|name| values.get(name).cloned())?;
+        // The address is only known once the node listens.
+        let mut tried = properties.clone();
+        tried.set_default("bootstrap.servers", "localhost:9092");
+        Registry::check(&settings, &tried).context("cannot serve the schema registry")?;
+        Ok(Some(Self { settings, listener: listener.clone(), properties }))
+    }
+
+    /// Starts the registry, and logs its address. `bound` has the addresses of the node's listeners by their names. The
+    /// broker's clients do not depend on it, so an error such as a busy port is only logged.
+    pub(crate) fn start(mut self, bound: &[(String, SocketAddr)]) -> Option<Registry> {
+        self.properties.set_default("bootstrap.servers", &bootstrap_server(&self.listener, bound)?);
+        Registry::start(self.settings, self.properties)
+            .inspect(|registry| tracing::info!("the schema registry is at {}", registry.url()))
+            .inspect_err(|error| tracing::error!("there is no schema registry: {error}"))
+            .ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pending(lines: &str) -> anyhow::Result<Option<PendingRegistry>> {
+        let mut settings = dohle_config::Settings::built_in();
+        lines.lines().for_each(|line| settings.set_override(line).unwrap());
+        PendingRegistry::new(&ServerConfig::resolve(&settings).unwrap().0)
+    }
+
+    #[test]
+    fn node_has_a_registry_only_if_asked() {
+        assert!(pending("").unwrap().is_none());
+        assert!(pending("registry.listener=127.0.0.1:0").unwrap().is_some());
+        assert!(pending("registry.listener=8081").is_err());
+    }
+
+    #[test]
+    fn registry_of_a_secured_node_does_not_take_its_open_listener() {
+        let lines = "listeners=PLAINTEXT://localhost:1,USERS://localhost:2
+            listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT
+            sasl.enabled.mechanisms=SCRAM-SHA-512
+            registry.listener=127.0.0.1:0";
+        let error = pending(lines).err().unwrap().to_string();
+        assert!(error.contains("USERS") && error.ends_with(CLIENT_FILE), "{error}");
+    }
+}

@@ -1,0 +1,161 @@
+//! The schema in the body of a request, and the version of a subject that it matches.
+
+use dohle_schemas::{Schema, SchemaType, Strictness};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::parsing::{Dependencies, missing_reference, parse_stored};
+use super::reading::Filter;
+use super::{ApiRequest, settings};
+use crate::content::{Content, Digest, Metadata, Reference, digest, or_default};
+use crate::error::{ApiError, Code};
+use crate::state::{Entry, State};
+use crate::subject::Subject;
+
+/// The members of a request that we refuse unless they are empty.
+const UNSUPPORTED: [(&str, &str); 3] = [
+    ("ruleSet", "rule sets (ruleSet)"),
+    ("schemaTagsToAdd", "changing tags (schemaTagsToAdd)"),
+    ("schemaTagsToRemove", "changing tags (schemaTagsToRemove)"),
+];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Body {
+    #[serde(default, deserialize_with = "or_default")]
+    schema: String,
+    #[serde(default, deserialize_with = "or_default")]
+    schema_type: String,
+    #[serde(default, deserialize_with = "or_default")]
+    references: Vec<Reference>,
+    metadata: Option<Box<Metadata>>,
+    id: Option<i32>,
+    version: Option<i32>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+/// Whether a value says nothing. Clients send such values for features that they do not use.
+pub(super) fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(members) => members.values().all(is_empty),
+        Value::Bool(true) | Value::Number(_) => false,
+    }
+}
+
+/// A schema that somebody wants to register, look up or test.
+pub(super) struct Candidate {
+    /// With the canonical text, or the normalized one. The metadata is that of the request.
+    pub(super) content: Content,
+    pub(super) schema: Schema,
+    /// The text as it was sent.
+    pub(super) original_text: String,
+    /// The id and the version that the request asks for.
+    pub(super) id: Option<i32>,
+    pub(super) version: Option<i32>,
+    is_normalized: bool,
+}
+
+impl Candidate {
+    /// Reads it with [`Strictness::Stored`], because it may match a version that another registry has accepted.
+    pub(super) fn of(state: &State, request: &ApiRequest, subject: &Subject) -> Result<Self, ApiError> {
+        let body: Body = request.body()?;
+        let is_used = |name: &str| body.others.get(name).is_some_and(|value| !is_empty(value));
+        if let Some((_, feature)) = UNSUPPORTED.iter().find(|(name, _)| is_used(name)) {
+            return Err(ApiError::unsupported(feature));
+        }
+        let type_name = if body.schema_type.is_empty() { SchemaType::Avro.name().to_owned() } else { body.schema_type };
+        let (text, references, metadata) = (body.schema, body.references, body.metadata);
+        let mut content = Content { type_name, text, references, metadata, rule_set: None };
+        if content.text.trim().is_empty() {
+            // New metadata may come without its schema.
+            let latest = state.live_versions(subject).next_back().filter(|_| content.metadata.is_some());
+            let empty = || Code::InvalidSchema.because("Empty schema: the member \"schema\" must have its text.");
+            let latest = &latest.ok_or_else(empty)?.version.schema.content;
+            content = Content { metadata: content.metadata, rule_set: None, ..latest.clone() };
+        }
+        for reference in content.references.iter_mut().filter(|reference| reference.version == -1) {
+            let target = Subject::within(subject.context(), &reference.subject);
+            let latest = state.live_versions(&target).next_back();
+            reference.version = latest.ok_or_else(|| missing_reference(&target, -1))?.number;
+        }
+        let is_normalized = request.flag("normalize")? || settings::normalizes(state, subject);
+        let dependencies = Dependencies::of(state, subject, &content)?;
+        let mut schema = dependencies.parse(&content.type_name, &content.text, Strictness::Stored)?;
+        let text = if is_normalized { schema.normalized_text() } else { schema.canonical_text() };
+        if is_normalized {
+            schema = dependencies.parse(&content.type_name, &text, Strictness::Stored)?;
+            content.references.sort();
+            content.references.dedup();
+        }
+        let original_text = std::mem::replace(&mut content.text, text);
+        // Clients send 0 or -1 for none.
+        let positive = |number: Option<i32>| number.filter(|number| *number > 0);
+        Ok(Self {
+            content,
+            schema,
+            original_text,
+            id: positive(body.id),
+            version: positive(body.version),
+            is_normalized,
+        })
+    }
+
+    /// Refuses it unless it keeps all rules, and refers only to live versions.
+    pub(super) fn check_new(&self, state: &State, subject: &Subject) -> Result<(), ApiError> {
+        for reference in &self.content.references {
+            let target = Subject::within(subject.context(), &reference.subject);
+            if state.version(&target, reference.version).is_none_or(|entry| entry.version.is_deleted) {
+                return Err(missing_reference(&target, reference.version));
+            }
+        }
+        let dependencies = Dependencies::of(state, subject, &self.content)?;
+        dependencies.parse(&self.content.type_name, &self.original_text, Strictness::New)?;
+        // It is of no use to store a text that later requests cannot read, such as one that has grown too large.
+        dependencies.parse(&self.content.type_name, &self.content.text, Strictness::Stored).map(drop)
+    }
+
+    /// The version of the subject that is this schema: the newest one with its text, or else one that says the same.
+    pub(super) fn find<'a>(&self, state: &'a State, subject: &Subject, filter: Filter) -> Option<Entry<'a>> {
+        let related = || {
+            let included = state.versions(subject).rev().filter(|entry| filter.includes(entry.version));
+            included.filter(|entry| self.agrees_beside_text(&entry.version.schema.content))
+        };
+        let has_same_text = |entry: &Entry<'_>| {
+            let stored = &entry.version.schema.content;
+            stored.references.len() == self.content.references.len()
+                && (stored.text == self.content.text || stored.text == self.original_text)
+        };
+        related().find(has_same_text).or_else(|| {
+            let own = Some(digest(self.schema.lookup_text().as_bytes()));
+            related().find(|entry| lookup_digest(state, *entry, self.is_normalized) == own)
+        })
+    }
+
+    /// Serializers know neither the metadata of their schema nor, with Avro, its references.
+    fn agrees_beside_text(&self, stored: &Content) -> bool {
+        let own = &self.content;
+        let covers = |left: &Content, right: &Content| right.references.iter().all(|it| left.references.contains(it));
+        let has_metadata = |wanted: &Metadata| stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted;
+        own.type_name == stored.type_name
+            && own.metadata.as_deref().is_none_or(has_metadata)
+            && (own.references.is_empty() || (covers(own, stored) && covers(stored, own)))
+    }
+}
+
+/// `None` if the version does not parse.
+fn lookup_digest(state: &State, entry: Entry<'_>, is_normalized: bool) -> Option<Digest> {
+    let stored = &entry.version.schema;
+    *stored.lookup_digests[usize::from(is_normalized)].get_or_init(|| {
+        let mut schema = parse_stored(state, entry).ok()?;
+        if is_normalized {
+            let dependencies = Dependencies::of(state, entry.subject, &stored.content).ok()?;
+            schema =
+                dependencies.parse(&stored.content.type_name, &schema.normalized_text(), Strictness::Stored).ok()?;
+        }
+        Some(digest(schema.lookup_text().as_bytes()))
+    })
+}

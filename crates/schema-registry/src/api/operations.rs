@@ -1,0 +1,42 @@
+//! The routes below `/dohle`, which Confluent's registry does not have. They are for operators.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{ApiRequest, Decided, Decision, Right};
+use crate::error::Code;
+use crate::records::Key;
+use crate::state::State;
+
+pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
+    json!({
+        "next_id": i64::from(state.highest_id(&request.context)) + 1,
+        "needs_take_over": state.foreign_offset().is_some(),
+        "skipped_records": state.skipped_records(),
+    })
+}
+
+/// Accepts what other registries have written so far. It has a record even if there is nothing to accept, so that its
+/// success shows that the topic can be written.
+pub(super) fn take_over(state: &State) -> Decision {
+    let note = json!({"offset": state.end_offset()});
+    Decision::changing(note.clone(), Right::Cluster, vec![Key::TakeOver.with(&note)])
+}
+
+#[derive(Deserialize)]
+struct NextId {
+    id: i32,
+}
+
+/// Passes over ids that a lost part of the topic may have given out.
+pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
+    let NextId { id } = request.body()?;
+    let highest = state.highest_id(&request.context);
+    if id <= highest {
+        return Err(
+            Code::NotPermitted.because(format!("The ids up to {highest} are used, so the next one must be higher."))
+        );
+    }
+    let record = Key::HighestId(request.context.clone()).with(&json!({"id": id - 1}));
+    Ok(Decision::changing(json!({"id": id}), Right::Cluster, vec![record]))
+}

@@ -1,0 +1,123 @@
+//! Looks up and registers schemas.
+
+use dohle_security::Operation;
+use serde_json::{Map, Value, json};
+
+use super::candidate::Candidate;
+use super::modes::{self, Mode};
+use super::reading::{self, Filter, no_schema};
+use super::{ApiRequest, Decided, Decision, Right, compatibility, settings};
+use crate::content::{Content, Metadata};
+use crate::error::{ApiError, Code};
+use crate::records::SchemaValue;
+use crate::state::{Entry, State};
+use crate::subject::Subject;
+
+pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
+    let filter = Filter::of(request)?;
+    reading::find(state, subject, "latest", filter)?;
+    let found = Candidate::of(state, request, subject)?.find(state, subject, filter);
+    Ok(reading::formatted(state, request, found.ok_or_else(no_schema)?)?.into())
+}
+
+pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
+    subject.check()?;
+    if subject.name().is_empty() {
+        return Err(Code::InvalidSubject.because("The name of the subject is empty."));
+    }
+    let candidate = Candidate::of(state, request, subject)?;
+    let mode = modes::effective(state, subject);
+    if let Some(known) = candidate.find(state, subject, Filter::Live) {
+        let has_other_id = candidate.id.is_some_and(|id| id != known.version.id);
+        let has_other_number = candidate.version.is_some_and(|number| number != known.number);
+        if !has_other_id && !(has_other_number && mode == Mode::Import) {
+            return Ok(answer_for_known(known));
+        }
+    }
+    modes::check_writable(state, subject)?;
+    match (mode, candidate.id) {
+        (Mode::Import, Some(id)) => import(state, subject, candidate, id),
+        (Mode::Import, None) => Err(Code::NotPermitted.because(format!(
+            "Subject {subject} is in the mode IMPORT, in which a schema needs an id. Set the mode READWRITE."
+        ))),
+        (_, Some(_)) => Err(Code::NotPermitted.because(format!(
+            "Subject {subject} is not in import mode, so a schema cannot choose its id. Set the mode IMPORT."
+        ))),
+        (_, None) => add(state, subject, candidate),
+    }
+}
+
+fn answer_for_known(entry: Entry<'_>) -> Decision {
+    let mut members = reading::members(entry);
+    members.remove("subject");
+    Value::from(members).into()
+}
+
+fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
+    settings::check_understood(state, subject)?;
+    candidate.check_new(state, subject)?;
+    let number = next_version(state, subject)?;
+    if candidate.version.is_some_and(|wanted| wanted != number) {
+        return Err(Code::InvalidSchema.because(format!("The next version of {subject} is {number}.")));
+    }
+    let problems = compatibility::problems(state, subject, &candidate.schema, None)?;
+    if !problems.is_empty() {
+        return Err(Code::Incompatible.because(format!(
+            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]",
+            problems.join(" ")
+        )));
+    }
+    let latest = state.live_versions(subject).next_back().map(|entry| &entry.version.schema.content);
+    if latest.is_some_and(|content| content.rule_set.is_some()) {
+        return Err(ApiError::unsupported("rule sets, which a new version would inherit from the latest one"));
+    }
+    let mut content = candidate.content;
+    let metadata = content.metadata.or_else(|| latest?.metadata.clone());
+    content.metadata = metadata.filter(|metadata| **metadata != Metadata::default());
+    let known = state.by_guid(subject.context(), content.guid()).find(|it| it.version.schema.content == content);
+    let id = match known {
+        Some(entry) => entry.version.id,
+        None => state.highest_id(subject.context()).checked_add(1).ok_or_else(|| used_up("ids of this context"))?,
+    };
+    Ok(stored(subject, number, id, content, Right::Topic(Operation::Write, subject.topic())))
+}
+
+/// Stores the text as it was sent, and checks no rules, because another registry has accepted it.
+fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> Decided {
+    let mut content = Content { text: candidate.original_text, ..candidate.content.clone() };
+    if let Some(holder) = state.by_id(subject.context(), id) {
+        let known = &holder.version.schema.content;
+        if *known != content && *known != candidate.content {
+            let (other, number) = (holder.subject, holder.number);
+            let message =
+                format!("Overwrite new schema with id {id} is not permitted: it is version {number} of {other}.");
+            return Err(Code::NotPermitted.because(message));
+        }
+        content = known.clone();
+    }
+    let number = candidate.version.map_or_else(|| next_version(state, subject), Ok)?;
+    if let Some(taken) = state.version(subject, number).filter(|entry| entry.version.id != id) {
+        let message = format!("Version {number} of {subject} has the id {}, and not {id}.", taken.version.id);
+        return Err(Code::IdMismatch.because(message));
+    }
+    // The choice of an id concerns all subjects.
+    Ok(stored(subject, number, id, content, Right::Cluster))
+}
+
+fn next_version(state: &State, subject: &Subject) -> Result<i32, ApiError> {
+    let last = state.versions(subject).next_back().map_or(0, |entry| entry.number);
+    last.checked_add(1).ok_or_else(|| used_up("versions of this subject"))
+}
+
+fn used_up(numbers: &str) -> ApiError {
+    Code::NotPermitted.because(format!("The {numbers} are used up."))
+}
+
+fn stored(subject: &Subject, number: i32, id: i32, content: Content, right: Right) -> Decision {
+    let mut answer = Value::from(content.members());
+    answer["id"] = json!(id);
+    answer["version"] = json!(number);
+    answer["guid"] = json!(content.guid().to_string());
+    let value = SchemaValue { id, is_deleted: false, content, unknown: Map::new() };
+    Decision::changing(answer, right, vec![value.into_record(subject, number)])
+}

@@ -1,0 +1,95 @@
+//! The path, the parameters and the body of a request.
+
+use bytes::Bytes;
+use hyper::{Method, Uri};
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::Decided;
+use crate::error::{ApiError, Code};
+use crate::subject::DEFAULT_CONTEXT;
+
+#[derive(Debug)]
+pub(crate) struct ApiRequest {
+    pub(crate) method: Method,
+    /// The context of subjects that name none. A path may begin with `/contexts/NAME`.
+    pub(super) context: String,
+    segments: Vec<String>,
+    parameters: Vec<(String, String)>,
+    body: Bytes,
+}
+
+impl ApiRequest {
+    pub(crate) fn new(method: Method, uri: &Uri, body: Bytes) -> Result<Self, ApiError> {
+        let segments = uri.path().trim_matches('/').split('/').map(decode);
+        let mut segments = segments.collect::<Result<Vec<_>, _>>()?;
+        if segments == [""] {
+            segments.clear();
+        } else if segments.iter().any(String::is_empty) {
+            // Without the empty name, the path of a subject's settings could become another route.
+            return Err(Code::NoRoute.because("The path has an empty segment."));
+        }
+        let mut context = DEFAULT_CONTEXT.to_owned();
+        if segments.len() > 2 && segments[0] == "contexts" {
+            context = format!(".{}", segments[1].trim_matches(':').trim_start_matches('.'));
+            segments.drain(..2);
+        }
+        let mut parameters = Vec::new();
+        for parameter in uri.query().unwrap_or_default().replace('+', " ").split('&') {
+            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+            parameters.push((decode(name)?, decode(value)?));
+        }
+        let method = if method == Method::HEAD { Method::GET } else { method };
+        Ok(Self { method, context, segments, parameters, body })
+    }
+
+    pub(crate) fn segments(&self) -> Vec<&str> {
+        self.segments.iter().map(String::as_str).collect()
+    }
+
+    /// The values of a parameter that may be repeated.
+    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.parameters.iter().filter(move |(it, _)| it == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The value of a parameter. Java's client sends empty ones for those that it does not set.
+    pub(super) fn text<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.all(name).find(|value| !value.is_empty())
+    }
+
+    /// Whether a parameter is true. Python's client writes `True`.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
+        let Some(value) = self.text(name) else { return Ok(false) };
+        let invalid = |_| Code::BadRequest.because(format!("The parameter {name} must be true or false."));
+        value.to_ascii_lowercase().parse().map_err(invalid)
+    }
+
+    /// `None` if the parameter is missing or negative.
+    fn count(&self, name: &str) -> Result<Option<usize>, ApiError> {
+        let invalid = |_| Code::BadRequest.because(format!("The parameter {name} must be an integer."));
+        let number: Option<i64> = self.text(name).map(str::parse).transpose().map_err(invalid)?;
+        Ok(number.and_then(|number| usize::try_from(number).ok()))
+    }
+
+    /// The part of a list that `offset` and `limit` select.
+    pub(super) fn page<T>(&self, items: impl Iterator<Item = T>, show: impl Fn(T) -> Value) -> Decided {
+        let offset = self.count("offset")?.unwrap_or(0);
+        let limit = self.count("limit")?.unwrap_or(usize::MAX);
+        Ok(items.skip(offset).take(limit).map(show).collect::<Value>().into())
+    }
+
+    /// Unknown members are passed over, because newer clients send some with every request.
+    pub(super) fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        serde_json::from_slice(body).map_err(|error| {
+            let code = if error.is_data() { Code::Unsupported } else { Code::BadRequest };
+            code.because(format!("The body is not the JSON object that this route takes: {:.500}", error.to_string()))
+        })
+    }
+}
+
+fn decode(text: &str) -> Result<String, ApiError> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map(String::from).map_err(|_| Code::BadRequest.because("The address is not UTF-8."))
+}

@@ -1,0 +1,81 @@
+use serde_json::{Value, json};
+
+use super::{Registry, record};
+use crate::state::Origin;
+
+fn value(version: i32, id: i32, schema: &str) -> Option<Value> {
+    Some(json!({"subject": "a", "version": version, "id": id, "schema": schema, "deleted": false, "ts": 5}))
+}
+
+const FIRST: &str = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+
+#[test]
+fn foreign_write_makes_the_registry_read_only_until_a_take_over() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 7, r#"{"type": "int"}"#));
+    for round in ["b", "c"] {
+        registry.compact();
+        assert_eq!(registry.register("a", "\"int\""), Ok((7, 1)));
+        assert_eq!(registry.register(round, &record(&[round])), Err(42205));
+        registry.call("POST /dohle/take-over").unwrap();
+        registry.compact();
+        assert!(registry.register(round, &record(&[round])).unwrap().0 > 7);
+        registry.append_foreign(r#"{"keytype":"NOOP","magic":0}"#, Some(json!({})));
+    }
+}
+
+#[test]
+fn copy_of_a_take_over_counts_for_nothing() {
+    let mut registry = Registry::default();
+    registry.append_foreign(r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#, Some(json!({"offset": 100})));
+    assert_eq!(registry.register("a", "\"int\""), Err(42205));
+}
+
+#[test]
+fn id_of_an_aborted_record_is_skipped() {
+    let mut registry = Registry::default();
+    let decision = registry.decide("POST /subjects/a/versions", &json!({"schema": "\"int\""})).unwrap();
+    decision.change.unwrap().records.into_iter().for_each(|record| registry.append(record, Origin::Aborted));
+    assert_eq!(registry.register("a", "\"string\""), Ok((2, 1)));
+}
+
+#[test]
+fn redpandas_record_counts_only_at_its_offset() {
+    let mut registry = Registry::default();
+    let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1,"seq":0,"node":0}"#;
+    registry.append_foreign(key, value(1, 1, "\"int\""));
+    registry.append_foreign(&key.replace(r#""node":0"#, r#""node":1"#), value(1, 1, "\"string\""));
+    assert_eq!(registry.call("GET /schemas/ids/1/schema"), Ok(json!("\"int\"")));
+    assert_eq!(registry.call("GET /dohle/status").unwrap()["skipped_records"], 1);
+}
+
+/// Confluent #4420.
+#[test]
+fn permanent_deletion_covers_every_spelling_of_a_key() {
+    let mut registry = Registry::default();
+    registry.append_foreign(r#"{"subject":"a","version":1,"magic":0,"keytype":"SCHEMA"}"#, value(1, 1, "\"int\""));
+    registry.call("POST /dohle/take-over").unwrap();
+    registry.call("DELETE /subjects/a/versions/1").unwrap();
+    let (_, rewritten, _) = registry.log.last().unwrap();
+    assert_eq!(rewritten.key, FIRST);
+    assert_eq!(serde_json::from_slice::<Value>(rewritten.value.as_ref().unwrap()).unwrap()["ts"], 5);
+    registry.call("DELETE /subjects/a/versions/1?permanent=true").unwrap();
+    registry.compact();
+    assert_eq!(registry.call("GET /subjects?deleted=true"), Ok(json!([])));
+}
+
+#[test]
+fn unreadable_schema_is_served_and_an_unknown_setting_is_not_passed_over() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 1, "{"));
+    let settings = json!({"compatibilityLevel": "FULL", "compatibilityGroup": "major"});
+    registry.append_foreign(r#"{"keytype":"CONFIG","subject":null,"magic":0}"#, Some(settings.clone()));
+    registry.call("POST /dohle/take-over").unwrap();
+    assert_eq!(registry.call("GET /schemas/ids/1/schema"), Ok(json!("{")));
+    assert_eq!(registry.call("GET /config"), Ok(settings));
+    assert_eq!(registry.register("b", "\"int\""), Err(422));
+    registry.call("DELETE /config").unwrap();
+    registry.compact();
+    assert_eq!(registry.register("b", "\"int\""), Ok((2, 1)));
+    assert_eq!(registry.register("a", "\"int\""), Err(409));
+}

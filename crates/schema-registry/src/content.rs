@@ -1,0 +1,104 @@
+//! What an id stands for.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dohle_schemas::SchemaType;
+use md5::{Digest as _, Md5};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+/// A SHA-256.
+pub(crate) type Digest = [u8; 32];
+
+pub(crate) fn digest(bytes: &[u8]) -> Digest {
+    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+/// Reads `null` like a missing member, because clients send both.
+pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D) -> Result<T, D::Error> {
+    Option::deserialize(input).map(Option::unwrap_or_default)
+}
+
+/// A version that a schema uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+pub(crate) struct Reference {
+    /// The name by which the schema knows it.
+    pub(crate) name: String,
+    /// Unless it names a context, it is in that of the schema.
+    pub(crate) subject: String,
+    pub(crate) version: i32,
+}
+
+/// What users have attached to a schema. The registry only stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Metadata {
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
+    tags: BTreeMap<String, BTreeSet<String>>,
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) properties: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeSet::is_empty")]
+    sensitive: BTreeSet<String>,
+}
+
+/// A schema with all that determines its id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Content {
+    /// Another registry may have stored a type that we do not know.
+    pub(crate) type_name: String,
+    pub(crate) text: String,
+    pub(crate) references: Vec<Reference>,
+    pub(crate) metadata: Option<Box<Metadata>>,
+    /// Only another registry can have stored one. Clients that apply its rules still get it.
+    pub(crate) rule_set: Option<Box<Value>>,
+}
+
+impl Content {
+    pub(crate) fn guid(&self) -> Uuid {
+        let mut hash = Md5::new();
+        hash.update(&self.text);
+        for reference in &self.references {
+            hash.update(&reference.name);
+            hash.update(&reference.subject);
+            hash.update(reference.version.to_be_bytes());
+        }
+        if let Some(metadata) = &self.metadata {
+            hash.update([1]);
+            for (path, tags) in &metadata.tags {
+                hash.update(path);
+                tags.iter().for_each(|tag| hash.update(tag));
+            }
+            for (name, value) in &metadata.properties {
+                hash.update(name);
+                hash.update(value);
+            }
+            metadata.sensitive.iter().for_each(|name| hash.update(name));
+        }
+        Uuid::from_bytes(hash.finalize().into())
+    }
+
+    /// Its members in answers and records. Old clients fail on members that they do not know, so empty ones are left
+    /// out.
+    pub(crate) fn members(&self) -> Map<String, Value> {
+        let members = [
+            ("schema", Some(json!(self.text))),
+            ("schemaType", (self.type_name != SchemaType::Avro.name()).then(|| json!(self.type_name))),
+            ("references", (!self.references.is_empty()).then(|| json!(self.references))),
+            ("metadata", self.metadata.as_ref().map(|it| json!(it))),
+            ("ruleSet", self.rule_set.as_deref().cloned()),
+        ];
+        members.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+}
+
+/// A schema that is in the topic. The versions that have its id share it.
+#[derive(Debug)]
+pub(crate) struct StoredSchema {
+    pub(crate) content: Content,
+    pub(crate) guid: Uuid,
+    /// Of the lookup texts of the schema and of its normalized form, once a lookup has needed them. `None` if it does
+    /// not parse.
+    pub(crate) lookup_digests: [OnceCell<Option<Digest>>; 2],
+}

@@ -1,0 +1,178 @@
+//! The records of the topic, in Confluent's form.
+//!
+//! Our own notes have a key of the type `NOOP` with the extra member `dohle`, which other registries pass over.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use dohle_schemas::SchemaType;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use crate::content::{Content, Metadata, Reference, or_default};
+use crate::subject::Subject;
+
+/// What a record is about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Key {
+    Schema(Subject, i32),
+    Config(Subject),
+    Mode(Subject),
+    /// Its value has the version up to which all are softly deleted.
+    DeleteSubject(Subject),
+    /// Its value has the highest id of a context, whose schema compaction may have removed.
+    HighestId(String),
+    /// Its value has the offset before which an operator has accepted the records of other registries.
+    TakeOver,
+    /// Follows each commit, because Karapace is not ready while the topic ends in a marker.
+    End,
+    /// Anything else of another registry. It stays in the topic.
+    Other,
+}
+
+#[derive(Deserialize)]
+struct KeyMembers {
+    keytype: String,
+    #[serde(default, deserialize_with = "or_default")]
+    subject: String,
+    version: Option<i32>,
+    /// Redpanda writes the offset that it expects. If the record has another one, it has lost a race.
+    seq: Option<i64>,
+    dohle: Option<String>,
+    context: Option<String>,
+}
+
+impl Key {
+    /// Returns the key, and the offset at which alone its value is valid. `None` if it is no key of a registry.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, Option<i64>)> {
+        let members: KeyMembers = serde_json::from_slice(bytes).ok()?;
+        let subject = Subject::new(&members.subject);
+        let key = match (members.keytype.as_str(), members.dohle.as_deref()) {
+            ("SCHEMA", _) => Self::Schema(subject, members.version?),
+            ("CONFIG", _) => Self::Config(subject),
+            ("MODE", _) => Self::Mode(subject),
+            ("DELETE_SUBJECT", _) => Self::DeleteSubject(subject),
+            ("NOOP", Some("highest-id")) => Self::HighestId(members.context?),
+            ("NOOP", Some("take-over")) => Self::TakeOver,
+            ("NOOP", Some("end")) => Self::End,
+            _ => Self::Other,
+        };
+        Some((key, members.seq))
+    }
+
+    /// Compaction compares bytes, so the members have Confluent's order.
+    pub(crate) fn encode(&self) -> Bytes {
+        let named = |subject: &Subject| match subject.as_str() {
+            "" => String::new(),
+            name => format!(r#","subject":{}"#, json!(name)),
+        };
+        let (key_type, middle, magic, note) = match self {
+            Self::Schema(subject, version) => ("SCHEMA", format!(r#"{},"version":{version}"#, named(subject)), 1, None),
+            Self::Config(subject) => ("CONFIG", named(subject), 0, None),
+            Self::Mode(subject) => ("MODE", named(subject), 0, None),
+            Self::DeleteSubject(subject) => ("DELETE_SUBJECT", named(subject), 0, None),
+            Self::HighestId(context) => {
+                ("NOOP", String::new(), 0, Some(format!(r#""highest-id","context":{}"#, json!(context))))
+            }
+            Self::TakeOver => ("NOOP", String::new(), 0, Some(r#""take-over""#.to_owned())),
+            Self::End => ("NOOP", String::new(), 0, Some(r#""end""#.to_owned())),
+            Self::Other => ("NOOP", String::new(), 0, None),
+        };
+        let note = note.map(|note| format!(r#","dohle":{note}"#)).unwrap_or_default();
+        format!(r#"{{"keytype":"{key_type}"{middle},"magic":{magic}{note}}}"#).into()
+    }
+
+    /// A record with this key.
+    pub(crate) fn with(&self, value: &Value) -> Record {
+        Record { key: self.encode(), value: Some(value.to_string().into()) }
+    }
+}
+
+/// A record that is to be appended, or that was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) key: Bytes,
+    /// `None` for a tombstone.
+    pub(crate) value: Option<Bytes>,
+}
+
+/// The value of a record of the type `SCHEMA`.
+#[derive(Debug)]
+pub(crate) struct SchemaValue {
+    pub(crate) id: i32,
+    pub(crate) is_deleted: bool,
+    pub(crate) content: Content,
+    /// The members that only other registries know. They are kept when the record is written again.
+    pub(crate) unknown: Map<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaMembers {
+    id: i32,
+    schema: String,
+    #[serde(default, deserialize_with = "or_default")]
+    deleted: bool,
+    schema_type: Option<String>,
+    #[serde(default, deserialize_with = "or_default")]
+    references: Vec<Reference>,
+    metadata: Option<Box<Metadata>>,
+    rule_set: Option<Box<Value>>,
+    #[serde(flatten)]
+    unknown: Map<String, Value>,
+}
+
+impl SchemaValue {
+    pub(crate) fn decode(value: Value) -> Option<Self> {
+        let members: SchemaMembers = serde_json::from_value(value).ok()?;
+        let content = Content {
+            type_name: members.schema_type.unwrap_or_else(|| SchemaType::Avro.name().to_owned()),
+            text: members.schema,
+            references: members.references,
+            metadata: members.metadata,
+            rule_set: members.rule_set,
+        };
+        let is_unknown = |(name, _): &(String, Value)| !matches!(name.as_str(), "subject" | "version");
+        let unknown = members.unknown.into_iter().filter(is_unknown).collect();
+        Some(Self { id: members.id, is_deleted: members.deleted, content, unknown })
+    }
+
+    /// The GUID that clients have got. Confluent's covers more than ours, such as rules.
+    pub(crate) fn guid(&self) -> Uuid {
+        let stored = self.unknown.get("md5").and_then(Value::as_str).and_then(|text| STANDARD.decode(text).ok());
+        stored.and_then(|bytes| Uuid::from_slice(&bytes).ok()).unwrap_or_else(|| self.content.guid())
+    }
+
+    pub(crate) fn into_record(self, subject: &Subject, version: i32) -> Record {
+        let mut members = self.unknown;
+        members.extend(self.content.members());
+        members.insert("subject".to_owned(), json!(subject.as_str()));
+        members.insert("version".to_owned(), json!(version));
+        members.insert("id".to_owned(), json!(self.id));
+        members.insert("deleted".to_owned(), json!(self.is_deleted));
+        Key::Schema(subject.clone(), version).with(&members.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_confluents_bytes_and_are_read_back() {
+        let subject = Subject::new("a\"b");
+        for (key, text) in [
+            (Key::Schema(subject.clone(), 2), r#"{"keytype":"SCHEMA","subject":"a\"b","version":2,"magic":1}"#),
+            (Key::Config(Subject::global()), r#"{"keytype":"CONFIG","magic":0}"#),
+            (Key::Mode(subject.clone()), r#"{"keytype":"MODE","subject":"a\"b","magic":0}"#),
+            (Key::DeleteSubject(subject), r#"{"keytype":"DELETE_SUBJECT","subject":"a\"b","magic":0}"#),
+            (Key::HighestId(".".into()), r#"{"keytype":"NOOP","magic":0,"dohle":"highest-id","context":"."}"#),
+            (Key::TakeOver, r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#),
+            (Key::End, r#"{"keytype":"NOOP","magic":0,"dohle":"end"}"#),
+        ] {
+            assert_eq!(key.encode(), text);
+            assert_eq!(Key::decode(text.as_bytes()), Some((key, None)));
+        }
+    }
+}

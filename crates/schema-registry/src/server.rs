@@ -1,0 +1,171 @@
+//! Starts and stops the registry's thread.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use dohle_client::{Cluster, Properties, PropertyError};
+use dohle_http::server::{self, Addresses, ServerOptions, ServerThread};
+
+use crate::access::Access;
+use crate::service::Service;
+use crate::settings::{Anonymous, Settings, SettingsError, invalid};
+use crate::topic::Topic;
+
+/// The `client.id` of all connections, unless the operator's properties have one.
+pub(crate) const CLIENT_ID: &str = "dohle-registry";
+/// The times of the client in milliseconds, unless the operator's properties have others. A caller waits for each.
+const TIMES: [(&str, &str); 3] =
+    [("default.api.timeout.ms", "5000"), ("socket.connection.setup.timeout.ms", "2000"), ("retry.backoff.ms", "10")];
+/// The properties with which a client shows a certificate.
+const CERTIFICATES: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.key"];
+
+/// Why the registry has not started.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The address is busy, or not one of this machine.
+    #[error("the schema registry cannot listen on {0}: {1}")]
+    Listen(SocketAddr, io::Error),
+    /// The client's properties cannot be used.
+    #[error("{}", .0.message())]
+    Client(PropertyError),
+    /// The settings do not fit the client's properties.
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    /// The system refuses a thread or a file descriptor.
+    #[error("cannot start the schema registry: {0}")]
+    System(#[from] io::Error),
+}
+
+/// A running registry. It stops when this is dropped.
+#[derive(Debug)]
+pub struct Registry {
+    url: String,
+    has_logins: bool,
+    thread: ServerThread,
+}
+
+impl Registry {
+    /// Listens, and starts the thread that serves callers. Blocks while it reads the client's stores, but does not wait
+    /// for the cluster. `properties` are those of a client with the registry's own account. If they ask for SASL,
+    /// callers log in with their Kafka accounts.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start(settings: Settings, mut properties: Properties) -> Result<Self, StartError> {
+        TIMES.iter().for_each(|(name, value)| properties.set_default(name, value));
+        let Client { cluster, has_logins, anonymous } =
+            Client::new(&settings, &properties, |text| tracing::warn!("{text}"))?;
+        let listener = server::bind("schema registry", settings.address, settings.takes_any_port);
+        let listener = listener.map_err(|error| StartError::Listen(settings.address, error))?;
+        let mut address = listener.local_addr()?;
+        if !address.ip().is_loopback() {
+            warn_of_exposure(&settings, has_logins, anonymous);
+        }
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let url = format!("{}://{address}", if settings.tls.is_some() { "https" } else { "http" });
+        let options = ServerOptions {
+            name: "schema registry",
+            tls: settings.tls,
+            connections_max: 1024,
+            head_time_max: Duration::from_secs(30),
+            single_request_time_max: None,
+        };
+        let thread = ServerThread::start("dohle-registry", listener, async move |listener, stop| {
+            let topic = Topic::new(cluster.clone(), settings.topic, settings.replication_factor);
+            let service = Service::new(topic, Access::new(properties, cluster, has_logins, anonymous));
+            let respond = |addresses: Addresses, request| service.respond(addresses.peer, request);
+            tokio::select! {
+                () = server::serve(listener, options, stop, respond) => {}
+                never = service.topic.follow() => match never {},
+            }
+        })?;
+        Ok(Self { url, has_logins, thread })
+    }
+
+    /// Finds the mistakes that [`start`](Self::start) would find before it listens.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn check(settings: &Settings, properties: &Properties) -> Result<(), StartError> {
+        Client::new(settings, properties, |_| {}).map(drop)
+    }
+
+    /// The value of `schema.registry.url` for clients on this machine.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Whether callers log in with their Kafka accounts.
+    #[must_use]
+    pub fn has_logins(&self) -> bool {
+        self.has_logins
+    }
+
+    /// Closes the listener, and gives requests that are under way a moment to finish.
+    pub async fn shutdown(self) {
+        self.thread.shutdown().await;
+    }
+}
+
+/// The registry's own client, and what follows from it for callers.
+struct Client {
+    cluster: Cluster,
+    has_logins: bool,
+    anonymous: Anonymous,
+}
+
+impl Client {
+    fn new(settings: &Settings, properties: &Properties, report: fn(&str)) -> Result<Self, StartError> {
+        let cluster = Cluster::new(properties, CLIENT_ID, report).map_err(StartError::Client)?;
+        let protocol = properties.get("security.protocol").unwrap_or_default().trim().to_ascii_uppercase();
+        let has_logins = protocol.starts_with("SASL_");
+        let has_certificate = protocol == "SSL" && CERTIFICATES.iter().any(|name| properties.get(name).is_some());
+        Ok(Self { cluster, has_logins, anonymous: anonymous_access(settings.anonymous, has_logins, has_certificate)? })
+    }
+}
+
+/// Callers get the rights of the registry's account only if it has none, or the operator says so.
+fn anonymous_access(
+    chosen: Option<Anonymous>,
+    has_logins: bool,
+    has_certificate: bool,
+) -> Result<Anonymous, SettingsError> {
+    match chosen {
+        None if has_logins => Ok(Anonymous::None),
+        None if !has_certificate => Ok(Anonymous::Write),
+        None | Some(Anonymous::None) if !has_logins => Err(invalid(
+            "anonymous.access",
+            "callers cannot log in, because the registry does not connect with SASL. Set this to read, or to write, \
+             which gives every caller the registry's own rights",
+        )),
+        _ => Ok(chosen.unwrap_or(Anonymous::None)),
+    }
+}
+
+fn warn_of_exposure(settings: &Settings, has_logins: bool, anonymous: Anonymous) {
+    let address = settings.address;
+    if has_logins && settings.tls.is_none() {
+        tracing::warn!(%address, "passwords reach the schema registry unencrypted: set registry.ssl.keystore.location");
+    }
+    if anonymous == Anonymous::Write {
+        tracing::warn!(%address, "whoever reaches the schema registry can change it without a login");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn callers_get_the_registrys_account_only_by_choice() {
+        assert_eq!(anonymous_access(None, false, false).unwrap(), Anonymous::Write);
+        assert_eq!(anonymous_access(None, true, false).unwrap(), Anonymous::None);
+        assert_eq!(anonymous_access(Some(Anonymous::Read), false, true).unwrap(), Anonymous::Read);
+        assert!(anonymous_access(None, false, true).is_err());
+        assert!(anonymous_access(Some(Anonymous::None), false, false).is_err());
+    }
+}

@@ -1,0 +1,163 @@
+//! The steps of a request: log in, catch up, decide, and for a change: authorize, fence, decide again and commit.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dohle_seams::live::LiveRandomness;
+use dohle_seams::{Backoff, jitter};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use hyper::{Request, Response, StatusCode};
+use serde_json::json;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::access::{Access, Caller};
+use crate::api::{self, Answer, ApiRequest, Decision, Freshness, Right};
+use crate::error::{ApiError, Code};
+use crate::topic::{Failure, Topic, Transaction};
+
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// The largest schema, with the escapes of JSON.
+const BODY_BYTES_MAX: usize = 3 * dohle_schemas::limits::TEXT_BYTES_MAX;
+/// The bodies of all requests. Further ones wait.
+const ALL_BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+/// No further attempt at a change begins after this time. It outlasts the failover from a frozen broker.
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
+
+pub(crate) struct Service {
+    pub(crate) topic: Topic,
+    access: Access,
+    body_bytes: Semaphore,
+    /// The changes of one instance take turns, or they would fence each other.
+    turn: Mutex<()>,
+}
+
+impl Service {
+    pub(crate) fn new(topic: Topic, access: Access) -> Self {
+        Self { topic, access, body_bytes: Semaphore::new(ALL_BODIES_BYTES_MAX), turn: Mutex::default() }
+    }
+
+    pub(crate) async fn respond(&self, peer: IpAddr, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        let (status, body) = match self.answer(peer, request).await {
+            Ok(Answer::Json(value)) => (200, value.to_string()),
+            Ok(Answer::Text(text)) => (200, text),
+            Err(ApiError { code, message }) => {
+                (code.status(), json!({"error_code": code as u16, "message": message}).to_string())
+            }
+        };
+        let mut response = Response::new(Full::new(body.into()));
+        *response.status_mut() = StatusCode::from_u16(status).expect("all codes begin with a status");
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Dohle\""));
+        }
+        response
+    }
+
+    async fn answer(&self, peer: IpAddr, request: Request<Incoming>) -> Result<Answer, ApiError> {
+        let (head, body) = request.into_parts();
+        // Otherwise any web page could change the registry of a developer who visits it.
+        if head.headers.contains_key(ORIGIN) {
+            return Err(
+                Code::Forbidden.because("The registry refuses requests of web pages, which have the header Origin.")
+            );
+        }
+        let caller = self.access.authenticate(peer, head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
+        let too_large = || Code::TooLarge.because(format!("The body has more than {BODY_BYTES_MAX} bytes."));
+        let size_bytes = body.size_hint().upper().unwrap_or(BODY_BYTES_MAX as u64);
+        let size_bytes =
+            u32::try_from(size_bytes).ok().filter(|it| *it as usize <= BODY_BYTES_MAX).ok_or_else(too_large)?;
+        // The queue is fair, so a request without a body would wait behind others for nothing.
+        let _room = if size_bytes > 0 { self.body_bytes.acquire_many(size_bytes).await.ok() } else { None };
+        let body = match timeout(BODY_TIME_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+            Ok(Ok(collected)) => collected.to_bytes(),
+            Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large()),
+            Ok(Err(_)) | Err(_) => return Err(Code::RequestTimeout.because("The body is incomplete.")),
+        };
+        let request = ApiRequest::new(head.method, &head.uri, body)?;
+        let decision = self.decide_freshly(&request).await?;
+        let Some(change) = decision.change else { return Ok(decision.answer) };
+        self.access.authorize(&caller, &change.right).await?;
+        let answer = self.change(&request, &caller, change.right).await;
+        let (method, path, user) = (&request.method, head.uri.path(), caller.name());
+        match &answer {
+            Ok(_) => tracing::info!(user, %peer, %method, path, "the schema registry has made a change"),
+            Err(error) => {
+                tracing::warn!(user, %method, path, error = ?error.message, "a change of the schema registry has failed")
+            }
+        }
+        answer
+    }
+
+    fn decide(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
+        api::decide(&self.topic.state(), self.topic.cluster_id().as_deref(), request)
+    }
+
+    /// Decides on a state that is new enough for the request.
+    async fn decide_freshly(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
+        let freshness = api::freshness(request);
+        let known = || self.decide(request).ok().filter(|decision| decision.change.is_none());
+        let may_be_old = match freshness {
+            Freshness::Any => true,
+            Freshness::LatestIfAvailable => self.topic.is_away(),
+            Freshness::Latest => false,
+        };
+        if let Some(decision) = may_be_old.then(known).flatten() {
+            return Ok(decision);
+        }
+        match self.topic.catch_up().await {
+            Ok(()) => self.decide(request),
+            Err(error) => (freshness != Freshness::Latest).then(known).flatten().ok_or(error),
+        }
+    }
+
+    /// Makes attempts until one has an outcome. The caller has the right `granted`.
+    async fn change(&self, request: &ApiRequest, caller: &Caller, granted: Right) -> Result<Answer, ApiError> {
+        let deadline = Instant::now() + CHANGE_TIME_MAX;
+        let busy = |_| Code::StoreTimedOut.because("Earlier changes are still waiting for the brokers.");
+        let _turn = timeout(CHANGE_TIME_MAX, self.turn.lock()).await.map_err(busy)?;
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        let mut unsure = None;
+        loop {
+            match self.attempt(request, caller, &granted, &mut unsure).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Transient(_)) if Instant::now() < deadline => {
+                    sleep(jitter(backoff.next_pause(), &LiveRandomness)).await;
+                }
+                Err(Failure::Transient(mut error)) if unsure.is_some() => {
+                    error.message += " The change may have been made.";
+                    return Err(error);
+                }
+                Err(Failure::Transient(error) | Failure::Lasting(error)) => return Err(error),
+            }
+        }
+    }
+
+    /// `unsure` is the last transaction that may have been committed, with its answer.
+    async fn attempt<'a>(
+        &'a self,
+        request: &ApiRequest,
+        caller: &Caller,
+        granted: &Right,
+        unsure: &mut Option<(Transaction<'a>, Answer)>,
+    ) -> Result<Answer, Failure> {
+        let transaction = Transaction::begin(&self.topic).await?;
+        if let Some((_, answer)) = unsure.take().filter(|(earlier, _)| earlier.is_committed()) {
+            return Ok(answer);
+        }
+        let revision = self.topic.state().revision();
+        let Decision { answer, change } = self.decide(request)?;
+        let Some(change) = change else { return Ok(answer) };
+        if change.right != *granted {
+            self.access.authorize(caller, &change.right).await?;
+        }
+        let committed = transaction.commit(&change.records, revision).await;
+        *unsure = Some((transaction, answer.clone()));
+        committed.map(|()| answer)
+    }
+}

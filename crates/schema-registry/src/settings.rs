@@ -1,0 +1,90 @@
+//! The `registry.*` properties, which a node and `dohle registry` have in common.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use dohle_http::server::{KEY_STORE, ListenerAddress, server_tls};
+use dohle_model::TopicName;
+use dohle_tls::ServerTls;
+
+/// The address of a registry without `registry.listener`. The port is Confluent's.
+pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
+const DEFAULT_TOPIC: &str = "_schemas";
+const DEFAULT_REPLICATION_FACTOR: i16 = 3;
+
+/// A property has a value that cannot be used. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+#[error("registry.{name}: {reason}")]
+pub struct SettingsError {
+    name: &'static str,
+    reason: String,
+}
+
+pub(crate) fn invalid(name: &'static str, reason: impl ToString) -> SettingsError {
+    SettingsError { name, reason: reason.to_string() }
+}
+
+/// What a caller without credentials may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Anonymous {
+    None,
+    Read,
+    /// Also the changes for which the registry's own account has the right.
+    Write,
+}
+
+/// How the registry serves its callers.
+#[derive(Debug)]
+pub struct Settings {
+    pub(crate) address: SocketAddr,
+    /// Whether a free port may replace a busy one.
+    pub(crate) takes_any_port: bool,
+    pub(crate) tls: Option<ServerTls>,
+    pub(crate) topic: String,
+    pub(crate) replication_factor: i16,
+    /// `None` leaves it to the way in which the registry connects.
+    pub(crate) anonymous: Option<Anonymous>,
+}
+
+impl Settings {
+    /// Reads the properties and the key store, and resolves the host of the listener. Blocks. `property` looks up a
+    /// value by its whole name.
+    ///
+    /// # Errors
+    /// If a value cannot be used.
+    pub fn read(property: &dyn Fn(&str) -> Option<String>) -> Result<Self, SettingsError> {
+        let text = |name: &str| {
+            let value = property(&format!("registry.{name}"))?;
+            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
+        let listener = text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
+        let listener = listener.transpose().map_err(|reason| invalid("listener", reason))?;
+        let topic = text("topic").unwrap_or_else(|| DEFAULT_TOPIC.to_owned());
+        TopicName::from(topic.as_str()).validate().map_err(|error| invalid("topic", error))?;
+        let replication_factor = match text("topic.replication.factor").map(|value| value.parse()) {
+            None => DEFAULT_REPLICATION_FACTOR,
+            Some(Ok(count @ 1..)) => count,
+            Some(_) => return Err(invalid("topic.replication.factor", "the value must be a positive number")),
+        };
+        let anonymous = match text("anonymous.access").map(|value| value.to_ascii_lowercase()).as_deref() {
+            None => None,
+            Some("none") => Some(Anonymous::None),
+            Some("read") => Some(Anonymous::Read),
+            Some("write") => Some(Anonymous::Write),
+            Some(_) => return Err(invalid("anonymous.access", "the value must be none, read or write")),
+        };
+        Ok(Self {
+            address: listener.map_or(DEFAULT_LISTENER, |listener| listener.address),
+            takes_any_port: false,
+            tls: server_tls(&text).map_err(|reason| invalid(KEY_STORE, reason))?,
+            topic,
+            replication_factor,
+            anonymous,
+        })
+    }
+
+    /// Lets a free port replace a busy one.
+    #[must_use]
+    pub fn on_any_port(self) -> Self {
+        Self { takes_any_port: true, ..self }
+    }
+}

@@ -1,0 +1,306 @@
+//! What the records of the topic say. Only [`State::apply`] changes it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use crate::content::{Content, StoredSchema};
+use crate::records::{Key, Record, SchemaValue};
+use crate::subject::Subject;
+
+/// How a record has come into the topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// An instance of this registry has committed it.
+    Own,
+    /// Another registry, or a program that copies topics, has written it.
+    Foreign,
+    /// Its transaction was aborted.
+    Aborted,
+}
+
+/// A subject and the number of one of its versions.
+pub(crate) type VersionName = (Subject, i32);
+/// The versions of a subject by their numbers, including those that are softly deleted.
+pub(crate) type Versions = BTreeMap<i32, Version>;
+
+#[derive(Debug)]
+pub(crate) struct Version {
+    pub(crate) id: i32,
+    pub(crate) is_deleted: bool,
+    pub(crate) schema: Rc<StoredSchema>,
+    /// See [`SchemaValue::unknown`].
+    pub(crate) unknown: Option<Box<Map<String, Value>>>,
+    /// Of its latest record.
+    offset: i64,
+}
+
+/// A version with its name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry<'a> {
+    pub(crate) subject: &'a Subject,
+    pub(crate) number: i32,
+    pub(crate) version: &'a Version,
+}
+
+/// Each context counts its own ids.
+#[derive(Debug, Default)]
+struct Context {
+    /// It never falls.
+    highest_id: i32,
+    /// The versions that have an id, by that id and the offset of their record.
+    holders: BTreeMap<(i32, i64), VersionName>,
+    ids: BTreeSet<(Uuid, i32)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    subjects: BTreeMap<Subject, Versions>,
+    contexts: BTreeMap<String, Context>,
+    /// The versions that refer to a version.
+    referrers: HashMap<VersionName, BTreeSet<VersionName>>,
+    configs: HashMap<Subject, Map<String, Value>>,
+    modes: HashMap<Subject, String>,
+    /// The bytes with which other registries have written a key. Each spelling needs a tombstone of its own, or
+    /// compaction would keep its record.
+    spellings: HashMap<Key, BTreeSet<Bytes>>,
+    last_foreign_offset: Option<i64>,
+    taken_over_before: i64,
+    /// The offset behind the last record that has counted.
+    end_offset: i64,
+    /// The records that were unreadable, or invalid at their offset.
+    skipped_records: u64,
+    /// Rises with each record that a decision may depend on.
+    revision: u64,
+}
+
+impl State {
+    /// An empty state for reading the topic again. It gives out no id that this one has seen.
+    pub(crate) fn successor(&self) -> Self {
+        let emptied = |context: &Context| Context { highest_id: context.highest_id, ..Context::default() };
+        let contexts = self.contexts.iter().map(|(name, context)| (name.clone(), emptied(context))).collect();
+        Self { contexts, revision: self.revision + 1, ..Self::default() }
+    }
+
+    /// Takes in the next record of the topic.
+    pub(crate) fn apply(&mut self, offset: i64, record: &Record, origin: Origin) {
+        let decoded = Key::decode(&record.key);
+        if matches!(decoded, Some((Key::End, _))) {
+            return;
+        }
+        self.revision += 1;
+        self.end_offset = offset + 1;
+        if origin == Origin::Foreign {
+            self.last_foreign_offset = Some(offset);
+        }
+        let applied = decoded.and_then(|(key, valid_at)| match &record.value {
+            Some(value) => {
+                let value: Value = serde_json::from_slice(value).ok()?;
+                self.note_id(&key, &value);
+                if origin == Origin::Aborted {
+                    return Some(());
+                }
+                self.note_spelling(&key, record);
+                valid_at.is_none_or(|expected| expected == offset).then(|| self.put(key, value, offset, origin))?
+            }
+            None if origin == Origin::Aborted => Some(()),
+            None => {
+                self.note_spelling(&key, record);
+                self.remove(key);
+                Some(())
+            }
+        });
+        self.skipped_records += u64::from(applied.is_none());
+    }
+
+    /// Even the id of a record that does not count is never given out, because other registries may have served it.
+    fn note_id(&mut self, key: &Key, value: &Value) {
+        let context = match key {
+            Key::Schema(subject, _) => subject.context(),
+            Key::HighestId(context) => context,
+            _ => return,
+        };
+        let id = value["id"].as_i64().and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
+        let context = self.contexts.entry(context.to_owned()).or_default();
+        context.highest_id = context.highest_id.max(id);
+    }
+
+    fn note_spelling(&mut self, key: &Key, record: &Record) {
+        if *key == Key::Other || key.encode() == record.key {
+            return;
+        }
+        let spellings = self.spellings.entry(key.clone()).or_default();
+        if record.value.is_some() {
+            // The key is part of a whole response.
+            spellings.insert(Bytes::copy_from_slice(&record.key));
+        } else if spellings.remove(&record.key) && spellings.is_empty() {
+            self.spellings.remove(key);
+        }
+    }
+
+    /// `None` if the value is unreadable.
+    fn put(&mut self, key: Key, value: Value, offset: i64, origin: Origin) -> Option<()> {
+        match key {
+            Key::Schema(subject, number) => self.put_version((subject, number), SchemaValue::decode(value)?, offset),
+            Key::Config(scope) => {
+                let members = value.as_object()?.iter().filter(|(name, value)| *name != "subject" && !value.is_null());
+                self.configs.insert(scope, members.map(|(name, value)| (name.clone(), value.clone())).collect());
+            }
+            Key::Mode(scope) => drop(self.modes.insert(scope, value["mode"].as_str()?.to_owned())),
+            Key::DeleteSubject(subject) => {
+                let last = i32::try_from(value["version"].as_i64()?).ok()?;
+                let versions = self.subjects.get_mut(&subject).into_iter().flat_map(|it| it.range_mut(..=last));
+                versions.for_each(|(_, version)| version.is_deleted = true);
+            }
+            Key::TakeOver if origin == Origin::Own => self.taken_over_before = value["offset"].as_i64()?,
+            Key::TakeOver | Key::HighestId(_) | Key::End | Key::Other => {}
+        }
+        Some(())
+    }
+
+    fn remove(&mut self, key: Key) {
+        match key {
+            Key::Schema(subject, number) => self.remove_version(&(subject, number)),
+            Key::Config(scope) => drop(self.configs.remove(&scope)),
+            Key::Mode(scope) => drop(self.modes.remove(&scope)),
+            Key::DeleteSubject(_) | Key::HighestId(_) | Key::TakeOver | Key::End | Key::Other => {}
+        }
+    }
+
+    fn put_version(&mut self, name: VersionName, value: SchemaValue, offset: i64) {
+        self.remove_version(&name);
+        let guid = value.guid();
+        let SchemaValue { id, is_deleted, content, unknown } = value;
+        let known = self.holders(name.0.context(), id).next().map(|entry| &entry.version.schema);
+        let schema = match known.filter(|known| known.content == content) {
+            Some(known) => Rc::clone(known),
+            None => Rc::new(StoredSchema { content, guid, lookup_digests: Default::default() }),
+        };
+        for target in targets(&name.0, &schema.content) {
+            self.referrers.entry(target).or_default().insert(name.clone());
+        }
+        let context = self.contexts.entry(name.0.context().to_owned()).or_default();
+        context.holders.insert((id, offset), name.clone());
+        context.ids.insert((schema.guid, id));
+        let unknown = (!unknown.is_empty()).then(|| Box::new(unknown));
+        self.subjects.entry(name.0).or_default().insert(name.1, Version { id, is_deleted, schema, unknown, offset });
+    }
+
+    fn remove_version(&mut self, name: &VersionName) {
+        let (subject, number) = name;
+        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        let Some(version) = versions.remove(number) else { return };
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+        }
+        for target in targets(subject, &version.schema.content) {
+            let referrers = self.referrers.entry(target.clone()).or_default();
+            referrers.remove(name);
+            if referrers.is_empty() {
+                self.referrers.remove(&target);
+            }
+        }
+        let context = self.contexts.entry(subject.context().to_owned()).or_default();
+        context.holders.remove(&(version.id, version.offset));
+        if context.holders.range((version.id, 0)..=(version.id, i64::MAX)).next().is_none() {
+            context.ids.remove(&(version.schema.guid, version.id));
+        }
+    }
+
+    /// The subjects that begin with `first`'s text, in order.
+    pub(crate) fn subjects_from(&self, first: &Subject) -> impl Iterator<Item = (&Subject, &Versions)> + use<'_> {
+        let prefix = first.clone();
+        self.subjects.range(first..).take_while(move |(subject, _)| subject.as_str().starts_with(prefix.as_str()))
+    }
+
+    /// The versions of a subject, the oldest first, including those that are softly deleted.
+    pub(crate) fn versions(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
+        let found = self.subjects.get_key_value(subject).into_iter();
+        found.flat_map(|(subject, all)| all.iter().map(move |(&number, version)| Entry { subject, number, version }))
+    }
+
+    /// Like [`versions`](Self::versions), without the deleted ones.
+    pub(crate) fn live_versions(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Entry<'_>> + use<'_> {
+        self.versions(subject).filter(|entry| !entry.version.is_deleted)
+    }
+
+    pub(crate) fn version(&self, subject: &Subject, number: i32) -> Option<Entry<'_>> {
+        let (subject, versions) = self.subjects.get_key_value(subject)?;
+        Some(Entry { subject, number, version: versions.get(&number)? })
+    }
+
+    /// The versions that have an id, the last one that was written first.
+    pub(crate) fn holders(&self, context: &str, id: i32) -> impl Iterator<Item = Entry<'_>> + use<'_> {
+        let names =
+            self.contexts.get(context).into_iter().flat_map(move |it| it.holders.range((id, 0)..=(id, i64::MAX)));
+        names.rev().filter_map(|(_, (subject, number))| self.version(subject, *number))
+    }
+
+    /// The version that says what an id means. Confluent lets an import reuse the id of a softly deleted one.
+    pub(crate) fn by_id(&self, context: &str, id: i32) -> Option<Entry<'_>> {
+        self.holders(context, id).find(|entry| !entry.version.is_deleted).or_else(|| self.holders(context, id).next())
+    }
+
+    /// A version for each id whose schema has this GUID.
+    pub(crate) fn by_guid<'a>(&'a self, context: &'a str, guid: Uuid) -> impl Iterator<Item = Entry<'a>> {
+        let ids = self.contexts.get(context).into_iter().flat_map(move |it| it.ids.range((guid, 0)..=(guid, i32::MAX)));
+        ids.filter_map(|(_, id)| self.by_id(context, *id)).filter(move |entry| entry.version.schema.guid == guid)
+    }
+
+    /// The contexts that have schemas.
+    pub(crate) fn contexts(&self) -> impl Iterator<Item = &str> {
+        self.contexts.iter().filter(|(_, context)| !context.holders.is_empty()).map(|(name, _)| name.as_str())
+    }
+
+    /// Zero if the context has never had a schema.
+    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        self.contexts.get(context).map_or(0, |context| context.highest_id)
+    }
+
+    /// The versions that refer to this one, including those that are softly deleted.
+    pub(crate) fn referrers(&self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'_>> + use<'_> {
+        let names = self.referrers.get(&(entry.subject.clone(), entry.number)).into_iter().flatten();
+        names.filter_map(|(subject, number)| self.version(subject, *number))
+    }
+
+    /// The settings of exactly this scope.
+    pub(crate) fn config(&self, scope: &Subject) -> Option<&Map<String, Value>> {
+        self.configs.get(scope)
+    }
+
+    /// The mode of exactly this scope.
+    pub(crate) fn mode(&self, scope: &Subject) -> Option<&str> {
+        self.modes.get(scope).map(String::as_str)
+    }
+
+    /// The records that remove a key for good.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let spellings = self.spellings.get(key).into_iter().flatten().cloned();
+        spellings.chain([key.encode()]).map(|key| Record { key, value: None }).collect()
+    }
+
+    /// The offset of the last record of another registry, unless an operator has taken the topic over since.
+    pub(crate) fn foreign_offset(&self) -> Option<i64> {
+        self.last_foreign_offset.filter(|offset| *offset >= self.taken_over_before)
+    }
+
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    pub(crate) fn skipped_records(&self) -> u64 {
+        self.skipped_records
+    }
+
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+}
+
+/// The versions that a schema of `subject` refers to.
+fn targets<'a>(subject: &'a Subject, content: &'a Content) -> impl Iterator<Item = VersionName> + 'a {
+    content.references.iter().map(|it| (Subject::within(subject.context(), &it.subject), it.version))
+}

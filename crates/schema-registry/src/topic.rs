@@ -1,0 +1,158 @@
+//! The topic with the schemas. One task follows it and owns the state. Requests wait for that task, and append.
+
+mod creation;
+mod following;
+mod transaction;
+
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use dohle_client::{ClientError, Cluster, IsolationLevel, TopicReader};
+use dohle_protocol::ErrorCode;
+use tokio::sync::{Mutex, Notify, watch};
+use tokio::time::{Instant, timeout};
+
+pub(crate) use self::transaction::{Failure, Transaction};
+use crate::error::{ApiError, Code};
+use crate::state::State;
+
+/// How long one question to the brokers may take, including its retries.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a request waits for the follower, which may be reading the whole topic.
+const CATCH_UP_MAX: Duration = Duration::from_secs(15);
+
+/// A producer id and its epoch. Each transaction of the registry has its own.
+type Producer = (i64, i16);
+
+/// How far the follower has come.
+#[derive(Clone, Debug, Default)]
+struct Progress {
+    /// The state has all records before this offset. `None` until the topic was read once.
+    position: Option<i64>,
+    /// Why it cannot read now.
+    failure: Option<ApiError>,
+}
+
+/// What the records have said so far.
+#[derive(Debug, Default)]
+struct Contents {
+    state: State,
+    /// The latest transactions of any instance that were committed.
+    commits: VecDeque<Producer>,
+}
+
+pub(crate) struct Topic {
+    cluster: Cluster,
+    name: String,
+    replication_factor: i16,
+    /// Only the follower changes these two.
+    contents: RefCell<Contents>,
+    progress: watch::Sender<Progress>,
+    cluster_id: RefCell<Option<String>>,
+    /// Ends the follower's pause, because a request waits for it.
+    demand: Notify,
+    /// The last stable offset, and when the question for it has begun.
+    stable_end: Mutex<Option<(Instant, Result<i64, ApiError>)>>,
+    /// Whether the last such question has failed.
+    is_unanswered: Cell<bool>,
+}
+
+impl Topic {
+    pub(crate) fn new(cluster: Cluster, name: String, replication_factor: i16) -> Self {
+        Self {
+            cluster,
+            name,
+            replication_factor,
+            contents: RefCell::default(),
+            progress: watch::Sender::default(),
+            cluster_id: RefCell::default(),
+            demand: Notify::new(),
+            stable_end: Mutex::default(),
+            is_unanswered: Cell::new(false),
+        }
+    }
+
+    /// What is known now. It must not be held while a task waits.
+    pub(crate) fn state(&self) -> Ref<'_, State> {
+        Ref::map(self.contents.borrow(), |contents| &contents.state)
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.cluster_id.borrow().clone()
+    }
+
+    /// Whether the topic cannot be read at the moment.
+    pub(crate) fn is_away(&self) -> bool {
+        self.progress.borrow().failure.is_some() || self.is_unanswered.get()
+    }
+
+    /// Returns once the state has every change that any instance had confirmed before this call. Requests that arrive
+    /// together share one question to the brokers.
+    pub(crate) async fn catch_up(&self) -> Result<(), ApiError> {
+        let arrived = Instant::now();
+        let mut latest = self.stable_end.lock().await;
+        let end = match &*latest {
+            Some((begun, end)) if *begun > arrived => end.clone(),
+            _ => {
+                let begun = Instant::now();
+                let end = self.end_offset(IsolationLevel::ReadCommitted).await;
+                self.is_unanswered.set(end.is_err());
+                latest.insert((begun, end)).1.clone()
+            }
+        };
+        drop(latest);
+        self.wait_for(end?).await
+    }
+
+    /// Zero if the topic does not exist.
+    async fn end_offset(&self, level: IsolationLevel) -> Result<i64, ApiError> {
+        let cluster = self.cluster.operation_within("listOffsets", PATIENCE);
+        loop {
+            let listed = match self.open().await {
+                Ok(None) => return Ok(0),
+                Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await),
+                Err(error) => Err(error),
+            };
+            match listed {
+                // An election takes a moment.
+                Err(error) if error.is_transient() => cluster.wait_after(&error).await?,
+                other => return Ok(other?),
+            }
+        }
+    }
+
+    /// `None` if the topic does not exist.
+    async fn open(&self) -> Result<Option<TopicReader>, ClientError> {
+        let reader = match TopicReader::open(&self.cluster, &self.name, PATIENCE).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
+            opened => opened?,
+        };
+        let count = reader.partitions().len();
+        if count > 1 {
+            let text = format!("The topic {} has {count} partitions, and must have one.", self.name);
+            return Err(ClientError::refused(ErrorCode::InvalidPartitions.code(), Some(&text)));
+        }
+        Ok(Some(reader))
+    }
+
+    /// Returns once the state has the records before `offset`.
+    async fn wait_for(&self, offset: i64) -> Result<(), ApiError> {
+        let has_arrived = |progress: &Progress| progress.position.is_some_and(|position| position >= offset);
+        if has_arrived(&self.progress.borrow()) {
+            return Ok(());
+        }
+        self.demand.notify_one();
+        let mut progress = self.progress.subscribe();
+        if timeout(CATCH_UP_MAX, progress.wait_for(has_arrived)).await.is_ok() {
+            return Ok(());
+        }
+        let late = format!("The registry has not yet read the topic {} up to offset {offset}.", self.name);
+        Err(self.progress.borrow().failure.clone().unwrap_or_else(|| Code::StoreTimedOut.because(late)))
+    }
+}
+
+/// The result for the only partition.
+fn only<T>(mut results: dohle_client::admin::Results<i32, T>) -> Result<T, ClientError> {
+    results.remove(&0).unwrap_or_else(|| Err(ClientError::Disconnected("the response lacks the partition".to_owned())))
+}

@@ -1,0 +1,177 @@
+//! Reads the topic into the state.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use dohle_client::{ClientError, FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome};
+use dohle_protocol::ErrorCode;
+use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
+use dohle_seams::Backoff;
+use tokio::time::timeout;
+
+use super::transaction::HEADER;
+use super::{Contents, PATIENCE, Progress, Topic, only};
+use crate::error::ApiError;
+use crate::records::Record;
+use crate::state::{Origin, State};
+
+/// How long a fetch waits for records, and how often the follower looks for a topic that does not exist.
+const IDLE_WAIT: Duration = Duration::from_secs(5);
+const FETCH_BYTES: usize = 1024 * 1024;
+/// A writer looks for its own transaction among so many.
+const COMMITS_KEPT: usize = 10_000;
+
+/// A place in the topic.
+#[derive(Clone, Copy, Debug)]
+struct Cursor {
+    offset: i64,
+    /// The batch before it. If the topic no longer has that one, it has lost records or is another topic.
+    last: Option<BatchHeader>,
+}
+
+impl Topic {
+    /// Keeps the state current.
+    pub(crate) async fn follow(&self) -> Infallible {
+        let mut cursor = None;
+        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        loop {
+            let pause = match self.follow_until_error(&mut cursor, &mut backoff).await {
+                Ok(()) => IDLE_WAIT,
+                Err(error) => {
+                    self.report(&error, backoff.has_reached_max());
+                    backoff.next_pause()
+                }
+            };
+            let _ = timeout(pause, self.demand.notified()).await;
+        }
+    }
+
+    /// Logs a failure once, and not at all if it is as short as an election.
+    fn report(&self, error: &ClientError, has_lasted: bool) {
+        if error.is_transient() && !has_lasted {
+            return;
+        }
+        let failure = Some(ApiError::from(error.clone()));
+        if self.progress.borrow().failure != failure {
+            let error = error.message();
+            tracing::warn!(
+                topic = self.name,
+                error,
+                "the schema registry cannot read its topic, and serves what it knows"
+            );
+            self.progress.send_modify(|progress| progress.failure = failure);
+        }
+    }
+
+    /// Returns without an error only if the topic does not exist.
+    async fn follow_until_error(&self, known: &mut Option<Cursor>, backoff: &mut Backoff) -> Result<(), ClientError> {
+        if self.cluster_id.borrow().is_none() {
+            let metadata = self.cluster.operation_within("metadata", PATIENCE).metadata(Some(&[])).await?;
+            self.cluster_id.replace(metadata.cluster_id);
+        }
+        let Some(mut reader) = self.open().await? else {
+            if known.take().is_some_and(|cursor| cursor.last.is_some()) {
+                tracing::error!(topic = self.name, "the topic of the schema registry was deleted, with all schemas");
+                let state = self.state().successor();
+                self.contents.replace(Contents { state, ..Contents::default() });
+            }
+            self.publish(0);
+            return Ok(());
+        };
+        let continued = match *known {
+            Some(cursor) if is_unchanged(&mut reader, cursor).await? => cursor,
+            _ => self.load(&mut reader).await?,
+        };
+        let cursor = known.insert(continued);
+        loop {
+            self.publish(cursor.offset);
+            let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
+            backoff.reset();
+            let mut contents = self.contents.borrow_mut();
+            let was_writable = contents.state.foreign_offset().is_none();
+            batches.iter().try_for_each(|batch| contents.take(batch, cursor))?;
+            if was_writable {
+                warn_if_foreign(&contents.state);
+            }
+        }
+    }
+
+    fn publish(&self, position: i64) {
+        let before = self.progress.send_replace(Progress { position: Some(position), failure: None });
+        self.is_unanswered.set(false);
+        if before.failure.is_some() {
+            tracing::info!(topic = self.name, "the schema registry can read its topic");
+        }
+    }
+
+    /// Reads the whole topic. The former state serves until then.
+    async fn load(&self, reader: &mut TopicReader) -> Result<Cursor, ClientError> {
+        let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None };
+        let end = only(reader.end_offsets(&[0], IsolationLevel::ReadCommitted).await)?;
+        let mut contents = Contents { state: self.state().successor(), ..Contents::default() };
+        while cursor.offset < end {
+            let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
+            batches.iter().try_for_each(|batch| contents.take(batch, &mut cursor))?;
+        }
+        if end < self.state().end_offset() {
+            tracing::error!(topic = self.name, end, "the topic of the schema registry has lost its latest records");
+        }
+        let skipped_records = contents.state.skipped_records();
+        tracing::info!(topic = self.name, end, skipped_records, "the schema registry has read its topic");
+        warn_if_foreign(&contents.state);
+        self.contents.replace(contents);
+        Ok(cursor)
+    }
+}
+
+fn warn_if_foreign(state: &State) {
+    if let Some(offset) = state.foreign_offset() {
+        tracing::warn!(offset, "the schema registry is read-only until POST /dohle/take-over: another one has written");
+    }
+}
+
+async fn fetch(reader: &mut TopicReader, offset: i64, wait: Duration) -> Result<Vec<FetchedBatch>, ClientError> {
+    let isolation_level = IsolationLevel::ReadCommitted;
+    let position = FetchPosition { partition: 0, offset, size_bytes_max: FETCH_BYTES, isolation_level };
+    Ok(only(reader.fetch(&[position], wait).await?)?.batches)
+}
+
+/// Whether the topic still has the last batch that was read. Compaction may cause a false alarm, which is harmless.
+async fn is_unchanged(reader: &mut TopicReader, cursor: Cursor) -> Result<bool, ClientError> {
+    let Some(last) = cursor.last else { return Ok(false) };
+    match fetch(reader, last.base_offset, IDLE_WAIT).await {
+        Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => Ok(false),
+        fetched => Ok(fetched?.first().is_some_and(|batch| batch.header == last)),
+    }
+}
+
+impl Contents {
+    /// Applies the records of a batch from the cursor on, and moves it behind them.
+    fn take(&mut self, batch: &FetchedBatch, cursor: &mut Cursor) -> Result<(), ClientError> {
+        let header = batch.header;
+        // A schema that is passed over could lose its id to another one.
+        let intact = records(&batch.bytes).ok().filter(|_| crc_is_right(&batch.bytes)).ok_or_else(|| {
+            let text = format!("The batch at offset {} is damaged.", header.base_offset);
+            ClientError::refused(ErrorCode::InvalidRecord.code(), Some(&text))
+        })?;
+        for record in intact.into_iter().filter(|record| !header.is_control() && record.offset >= cursor.offset) {
+            // A program that copies topics keeps the header, but not the transaction.
+            let origin = match batch.outcome {
+                Some(TransactionOutcome::Aborted) => Origin::Aborted,
+                Some(_) if record.headers.iter().any(|(name, _)| name == HEADER) => Origin::Own,
+                _ => Origin::Foreign,
+            };
+            self.state.apply(
+                record.offset,
+                &Record { key: record.key.unwrap_or_default(), value: record.value },
+                origin,
+            );
+        }
+        if batch.outcome == Some(TransactionOutcome::Committed) {
+            self.commits.truncate(COMMITS_KEPT - 1);
+            self.commits.push_front((header.producer_id, header.producer_epoch));
+        }
+        *cursor = Cursor { offset: cursor.offset.max(header.last_offset() + 1), last: Some(header) };
+        Ok(())
+    }
+}
