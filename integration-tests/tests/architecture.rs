@@ -139,6 +139,7 @@ const ALLOWED: [(&str, &[&str]); 43] = [
             "seams",
             "oauth",
             "record-formats",
+            "schemas",
             "security",
             "telemetry",
             "tls",

@@ -111,6 +111,7 @@ fn frame(visit: &Visit) -> Frame<'_> {
         is_locked: viewer.is_none(),
         is_read_only: visit.is_read_only(),
         has_mirrors: viewer.is_some_and(Viewer::has_mirrors),
+        has_schemas: visit.context.settings.registry.is_some(),
         notice,
         now_ms: visit.now_ms(),
     }

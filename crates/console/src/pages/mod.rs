@@ -38,6 +38,5 @@ pub(crate) fn routes() -> Vec<Route> {
     // The overview says more about an outage than the notice on the other pages.
     let others = sections.into_iter().flatten().map(|route| route.shown_through(outage::around));
     // A registry may answer while the brokers do not.
-    let all = overview::routes().into_iter().chain(others).chain(schemas::routes());
-    all.map(|route| route.shown_through(schemas::in_navigation)).collect()
+    overview::routes().into_iter().chain(others).chain(schemas::routes()).collect()
 }

@@ -24,16 +24,6 @@ pub(super) fn routes() -> Vec<Route> {
     pages.chain([Route::get("/topics/{topic}/subjects", of_topic)]).collect()
 }
 
-/// Lets the navigation of a page lead to the schemas, if the console has a registry.
-pub(super) async fn in_navigation(request: Request, page: PageFunction) -> PageResult {
-    let has_registry = request.registry().is_some();
-    Ok(match page(request).await? {
-        Response::Page(page) if has_registry => page.with_schemas().into(),
-        Response::Rejected(status, page) if has_registry => Response::Rejected(status, page.with_schemas()),
-        other => other,
-    })
-}
-
 /// Shows a failure under a title of its own, because the ordinary one would blame the cluster.
 async fn with_failure(request: Request, page: PageFunction) -> PageResult {
     let error = match page(request.clone()).await {

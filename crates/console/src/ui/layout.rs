@@ -94,7 +94,6 @@ pub(crate) struct Page {
     tabs: Vec<Markup>,
     script: Option<&'static str>,
     outage: Markup,
-    has_schemas: bool,
     body: Markup,
 }
 
@@ -111,7 +110,6 @@ impl Page {
             tabs: Vec::new(),
             script: None,
             outage: html! {},
-            has_schemas: false,
             body,
         }
     }
@@ -146,12 +144,6 @@ impl Page {
         self
     }
 
-    /// Gives the navigation an entry for schemas.
-    pub(crate) fn with_schemas(mut self) -> Self {
-        self.has_schemas = true;
-        self
-    }
-
     /// The title with its trail, for the browser's tab.
     fn full_title(&self) -> String {
         let parents = self.parents.iter().rev().map(|(label, _)| label.as_str());
@@ -179,6 +171,8 @@ pub(crate) struct Frame<'a> {
     pub(crate) is_read_only: bool,
     /// Whether the navigation has an entry for mirrors.
     pub(crate) has_mirrors: bool,
+    /// Whether the console has a schema registry.
+    pub(crate) has_schemas: bool,
     /// The outcome of the change that led here: a [`notice`], often with a
     /// [`command`](super::command()).
     pub(crate) notice: Option<Markup>,
@@ -193,7 +187,7 @@ pub(crate) fn document(frame: &Frame<'_>, page: &Page) -> Markup {
         html lang="en" {
             head { (head(frame, &page.full_title())) (script(frame, page)) }
             body.locked[frame.is_locked] {
-                (masthead(frame, page.section, page.has_schemas))
+                (masthead(frame, page.section))
                 main #main tabindex="-1" { (content(frame, page)) }
             }
         }
@@ -213,7 +207,7 @@ pub(crate) fn waiting_document(frame: &Frame<'_>, section: Option<Section>) -> S
         html lang="en" {
             head { (head(frame, "Waiting · Dohle")) }
             body {
-                (masthead(frame, section, section == Some(Section::Schemas)))
+                (masthead(frame, section))
                 div #waiting role="status" { (notice(Tone::Neutral, "Waiting for the cluster…", detail)) }
             }
         }
@@ -256,11 +250,11 @@ fn content(frame: &Frame<'_>, page: &Page) -> Markup {
     }
 }
 
-fn masthead(frame: &Frame<'_>, current: Option<Section>, has_schemas: bool) -> Markup {
+fn masthead(frame: &Frame<'_>, current: Option<Section>) -> Markup {
     let prefix = frame.prefix;
     let is_listed = |section: &Section| match section {
         Section::Mirrors => frame.has_mirrors,
-        Section::Schemas => has_schemas,
+        Section::Schemas => frame.has_schemas,
         _ => true,
     };
     html! {
