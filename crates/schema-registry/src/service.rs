@@ -110,6 +110,10 @@ impl Service {
         if let Some(decision) = may_be_old.then(known).flatten() {
             return Ok(decision);
         }
+        let of_former_topic = || api::decide(&*self.topic.former_state()?, None, request).ok();
+        if let Some(decision) = (freshness == Freshness::Any).then(of_former_topic).flatten() {
+            return Ok(decision);
+        }
         match self.topic.catch_up().await {
             Ok(()) => self.decide(request),
             Err(error) => (freshness != Freshness::Latest).then(known).flatten().ok_or(error),

@@ -38,6 +38,8 @@ struct Progress {
 #[derive(Debug, Default)]
 struct Contents {
     state: State,
+    /// The state of a topic that has disappeared, until there is one again. A broker may be wrong about that.
+    former: Option<State>,
     /// The latest transactions of any instance that were committed.
     commits: VecDeque<Producer>,
 }
@@ -78,6 +80,11 @@ impl Topic {
         Ref::map(self.contents.borrow(), |contents| &contents.state)
     }
 
+    /// What was known when the topic disappeared, if it has.
+    pub(crate) fn former_state(&self) -> Option<Ref<'_, State>> {
+        Ref::filter_map(self.contents.borrow(), |contents| contents.former.as_ref()).ok()
+    }
+
     pub(crate) fn cluster_id(&self) -> Option<String> {
         self.cluster_id.borrow().clone()
     }
@@ -109,7 +116,7 @@ impl Topic {
     async fn end_offset(&self, level: IsolationLevel) -> Result<i64, ApiError> {
         let cluster = self.cluster.operation_within("listOffsets", PATIENCE);
         loop {
-            let listed = match self.open().await {
+            let listed = match self.open(&cluster).await {
                 Ok(None) => return Ok(0),
                 Ok(Some(reader)) => only(reader.end_offsets(&[0], level).await),
                 Err(error) => Err(error),
@@ -123,8 +130,8 @@ impl Topic {
     }
 
     /// `None` if the topic does not exist.
-    async fn open(&self) -> Result<Option<TopicReader>, ClientError> {
-        let reader = match TopicReader::open(&self.cluster, &self.name, PATIENCE).await {
+    async fn open(&self, cluster: &Cluster) -> Result<Option<TopicReader>, ClientError> {
+        let reader = match TopicReader::open(cluster, &self.name, PATIENCE).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),
             opened => opened?,
         };

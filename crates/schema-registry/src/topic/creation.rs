@@ -14,7 +14,7 @@ impl Topic {
     /// Makes sure that the topic exists, and deletes nothing by age or size.
     pub(super) async fn prepare(&self) -> Result<(), ClientError> {
         let admin = Admin::new(self.cluster.clone());
-        if self.open().await?.is_none() {
+        if self.open(&self.cluster).await?.is_none() {
             return self.create(&admin).await;
         }
         let options = DescribeConfigsOptions { names: Some(vec![CLEANUP_POLICY.to_owned()]), include_synonyms: false };

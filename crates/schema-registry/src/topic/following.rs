@@ -65,15 +65,21 @@ impl Topic {
 
     /// Returns without an error only if the topic does not exist.
     async fn follow_until_error(&self, known: &mut Option<Cursor>, backoff: &mut Backoff) -> Result<(), ClientError> {
+        // The client's own retries are meant for a caller who waits, and would be too frequent in a long outage.
+        let cluster = self.cluster.without_retries();
         if self.cluster_id.borrow().is_none() {
-            let metadata = self.cluster.operation_within("metadata", PATIENCE).metadata(Some(&[])).await?;
+            let metadata = cluster.operation_within("metadata", PATIENCE).metadata(Some(&[])).await?;
             self.cluster_id.replace(metadata.cluster_id);
         }
-        let Some(mut reader) = self.open().await? else {
+        let Some(mut reader) = self.open(&cluster).await? else {
             if known.take().is_some_and(|cursor| cursor.last.is_some()) {
-                tracing::error!(topic = self.name, "the topic of the schema registry was deleted, with all schemas");
+                tracing::error!(
+                    topic = self.name,
+                    "the topic of the schema registry is gone; only known ids are still served"
+                );
                 let state = self.state().successor();
-                self.contents.replace(Contents { state, ..Contents::default() });
+                let former = self.contents.take().state;
+                self.contents.replace(Contents { state, former: Some(former), ..Contents::default() });
             }
             self.publish(0);
             return Ok(());
