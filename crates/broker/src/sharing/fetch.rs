@@ -362,14 +362,7 @@ impl ShareFetch {
             self.quota_delay = delay;
             return Fetched::Nothing;
         }
-        let batch = |&ListedBatch { base_offset, last_offset, is_aborted, has_data, .. }| LogBatch {
-            // The rest counts as a gap. A placeholder may have a billion offsets, and clients keep an entry for each.
-            base_offset: if has_data { base_offset } else { last_offset },
-            last_offset,
-            is_aborted,
-            has_data,
-        };
-        let batches: Vec<_> = listed.iter().map(batch).collect();
+        let batches = deliverable(&listed);
         let (acquired, is_alone) = claim.acquire(self.session.member(), limits, &batches);
         self.has_last_delivery = is_alone;
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return Fetched::Nothing };
@@ -429,4 +422,44 @@ fn list_in_memory(log: &Partition, query: &BatchQuery) -> Result<Listing, ReadEr
     let is_in_memory =
         slice.is_recent || listed.is_empty() || slice.file.is_in_memory(slice.position, slice.size_bytes);
     if is_in_memory { Ok((slice, listed)) } else { Err(ReadError::NotInMemory) }
+}
+
+/// The batches that a window may acquire. Clients keep an entry for each acquired offset, and the placeholder of a
+/// mirror's gap may have a billion. So a batch of several offsets without data is passed over, in a step of its own.
+fn deliverable(listed: &[ListedBatch]) -> Vec<LogBatch> {
+    let is_void = |batch: &ListedBatch| !batch.has_data && batch.base_offset < batch.last_offset;
+    if let Some(&ListedBatch { last_offset, .. }) = listed.first().filter(|batch| is_void(batch)) {
+        // The window archives the gap before a batch, and an aborted batch.
+        return vec![LogBatch { base_offset: last_offset, last_offset, is_aborted: true, has_data: false }];
+    }
+    let batch = |&ListedBatch { base_offset, last_offset, is_aborted, has_data, .. }| LogBatch {
+        base_offset,
+        last_offset,
+        is_aborted,
+        has_data,
+    };
+    listed.iter().take_while(|batch| !is_void(batch)).map(batch).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dohle_model::Offset;
+
+    use super::*;
+
+    #[test]
+    fn no_member_gets_the_offsets_of_a_placeholder() {
+        let batch = |base, last, has_data| ListedBatch {
+            base_offset: Offset(base),
+            last_offset: Offset(last),
+            position: 0,
+            size_bytes: 100,
+            is_aborted: false,
+            has_data,
+        };
+        let listed = [batch(0, 3, true), batch(4, 4, false), batch(5, 1 << 30, false)];
+        let shape = |listed| Vec::from_iter(deliverable(listed).iter().map(|it| (it.base_offset.0, it.is_aborted)));
+        assert_eq!(shape(&listed), [(0, false), (4, false)]);
+        assert_eq!(shape(&listed[2..]), [(1 << 30, true)]);
+    }
 }
