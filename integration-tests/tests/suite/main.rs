@@ -66,6 +66,7 @@ mod restart;
 mod safe_stop;
 mod scale;
 mod scenario;
+mod schema_registry;
 mod security;
 mod security_changes;
 mod seeking;
@@ -152,6 +153,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(console_access::trials());
     trials.extend(dashboards::trials());
     trials.extend(decoders::trials());
+    trials.extend(schema_registry::trials());
     trials.extend(guides::trials());
     trials.extend(released_data::trials()?);
     let trials = family_selection::apply(trials, &suite.families, &arguments)?;
