@@ -34,7 +34,7 @@ fn rows() -> [Row; 5] {
         vec![("DELETE /subjects/orders-value/versions/1", Value::Null), ("DELETE /subjects/orders-key", Value::Null)];
     let of_the_cluster = vec![
         ("PUT /config", level.clone()),
-        ("PUT /mode/orders-value", json!({"mode": "READONLY"})),
+        ("PUT /mode/invoices-value", json!({"mode": "READONLY"})),
         ("POST /subjects/:.old:orders-value/versions", json!({"schema": "\"bytes\"", "id": 500, "version": 1})),
         ("POST /dohle/take-over", Value::Null),
         ("PUT /dohle/next-id", json!({"id": 1000})),
@@ -42,7 +42,7 @@ fn rows() -> [Row; 5] {
     [
         ("--operation Write --topic orders", registrations),
         ("--operation Delete --topic orders", deletions),
-        ("--operation AlterConfigs --topic orders", vec![("PUT /config/orders-value", level)]),
+        ("--operation AlterConfigs --topic invoices", vec![("PUT /config/invoices-value", level)]),
         (
             "--operation Write --topic acme_ --resource-pattern-type prefixed",
             vec![("POST /subjects/acme%2Fmoney.proto/versions", long)],
@@ -78,7 +78,7 @@ pub(super) fn logins_and_rights() -> Result<()> {
     }
     node.check_denied("POST /subjects/payments-value/versions", &json!({"schema": "\"long\""}))?;
     node.check_denied("DELETE /subjects/payments-value", &Value::Null)?;
-    node.check_denied("PUT /config/payments-value", &json!({"compatibility": "FULL"}))?;
+    node.check_denied("PUT /config/orders-value", &json!({"compatibility": "FULL"}))?;
 
     let log = node.nodes[1].whole_log().join("\n");
     ensure!(!log.contains("-secret"), "the log has a password:\n{log}");

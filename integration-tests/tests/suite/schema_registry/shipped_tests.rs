@@ -16,7 +16,10 @@ use super::toolchains::{RUN_TIME_MAX, clients, go_program, node_programs, run};
 /// How many tests `dist/e2e` has. The package's other tests use mocks.
 const JAVASCRIPT_TESTS: usize = 23;
 /// The titles of those that fail, each with its reason.
-const JAVASCRIPT_FAILURES: [(&str, &str); 0] = [];
+const JAVASCRIPT_FAILURES: [(&str, &str); 1] = [(
+    "Should register, retrieve, and delete a schema",
+    "it forbids `subject` and `version` in the answer for an id, which Confluent's current server sends, too",
+)];
 
 const GO_MODULE: &str = "github.com/confluentinc/confluent-kafka-go/v2";
 /// The package's other tests always use a mock.
