@@ -196,7 +196,8 @@ impl Access {
         }
         let operation = operation_name(operation);
         tracing::info!(user = caller.name(), operation, resource, "the schema registry has denied a change");
-        Err(Code::Forbidden.because(format!("This change needs the right {operation} on {resource}.")))
+        // Brokers tell the rights only to those with Describe.
+        Err(Code::Forbidden.because(format!("This change needs the rights Describe and {operation} on {resource}.")))
     }
 }
 

@@ -100,7 +100,13 @@ pub(crate) fn freshness(request: &ApiRequest) -> Freshness {
 
 /// `cluster_id` is that of the Kafka cluster, if a broker has told it.
 pub(crate) fn decide(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decided {
-    let decision = route(state, cluster_id, request)?;
+    if let ["subjects", name, ..] = request.segments()[..] {
+        settings::check_no_alias(state, &Subject::within(&request.context, name))?;
+    }
+    let mut decision = route(state, cluster_id, request)?;
+    if let Some(change) = &mut decision.change {
+        change.records.splice(..0, state.id_notes());
+    }
     let is_take_over = request.segments() == ["dohle", "take-over"];
     match state.foreign_offset() {
         Some(offset) if decision.change.is_some() && !is_take_over => Err(Code::NotPermitted.because(format!(

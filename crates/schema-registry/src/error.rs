@@ -80,7 +80,7 @@ impl From<ClientError> for ApiError {
         if error.is_temporary() {
             Code::StoreTimedOut.because(format!("The registry's topic is not available: {message}"))
         } else {
-            Code::StoreFailed.because(format!("The brokers refuse the registry: {message}"))
+            Code::StoreFailed.because(format!("The registry cannot use the cluster: {message}"))
         }
     }
 }

@@ -80,6 +80,7 @@ impl Registry {
             tokio::select! {
                 () = server::serve(listener, options, stop, respond) => {}
                 never = service.topic.follow() => match never {},
+                never = service.record_lost_ids() => match never {},
             }
         })?;
         Ok(Self { url, has_logins, thread })

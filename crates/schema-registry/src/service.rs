@@ -1,5 +1,6 @@
 //! The steps of a request: log in, catch up, decide, and for a change: authorize, fence, decide again and commit.
 
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::access::{Access, Caller};
 use crate::api::{self, Answer, ApiRequest, Decision, Freshness, Right};
 use crate::error::{ApiError, Code};
+use crate::state::State;
 use crate::topic::{Failure, Topic, Transaction};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -92,6 +94,30 @@ impl Service {
             }
         }
         answer
+    }
+
+    /// Writes down the highest ids whenever the topic has lost them, before an instance that has never seen them gives
+    /// them out again. If that fails, the next change carries them.
+    pub(crate) async fn record_lost_ids(&self) -> Infallible {
+        loop {
+            self.topic.reloaded().await;
+            let _turn = self.turn.lock().await;
+            let deadline = Instant::now() + CHANGE_TIME_MAX;
+            let is_due = |state: &State| state.has_unrecorded_ids() && state.foreign_offset().is_none();
+            while is_due(&self.topic.state()) && Instant::now() < deadline {
+                match self.commit_id_notes().await {
+                    Err(Failure::Transient(_)) => sleep(jitter(Duration::from_secs(1), &LiveRandomness)).await,
+                    Ok(()) | Err(Failure::Lasting(_)) => break,
+                }
+            }
+        }
+    }
+
+    async fn commit_id_notes(&self) -> Result<(), Failure> {
+        let transaction = Transaction::begin(&self.topic).await?;
+        let revision = self.topic.state().revision();
+        let notes = self.topic.state().id_notes();
+        if notes.is_empty() { Ok(()) } else { transaction.commit(&notes, revision).await }
     }
 
     fn decide(&self, request: &ApiRequest) -> Result<Decision, ApiError> {

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::content::{Content, StoredSchema};
 use crate::records::{Key, Record, SchemaValue};
-use crate::subject::Subject;
+use crate::subject::{DEFAULT_CONTEXT, Subject};
 
 /// How a record has come into the topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub(crate) struct Entry<'a> {
 struct Context {
     /// It never falls.
     highest_id: i32,
+    /// The highest one in the topic. It is lower if the topic has lost records that this instance has seen.
+    recorded_id: i32,
     /// The versions that have an id, by that id and the offset of their record.
     holders: BTreeMap<(i32, i64), VersionName>,
     ids: BTreeSet<(Uuid, i32)>,
@@ -73,16 +75,21 @@ pub(crate) struct State {
     end_offset: i64,
     /// The records that were unreadable, or invalid at their offset.
     skipped_records: u64,
+    first_skipped_offset: Option<i64>,
+    /// The ids, with their contexts, that records have given to different schemas.
+    ambiguous_ids: BTreeSet<(String, i32)>,
+    /// Whether records were deleted from the start of the topic, which compaction does not do.
+    has_lost_start: bool,
     /// Rises with each record that a decision may depend on.
     revision: u64,
 }
 
 impl State {
     /// An empty state for reading the topic again. It gives out no id that this one has seen.
-    pub(crate) fn successor(&self) -> Self {
+    pub(crate) fn successor(&self, log_start_offset: i64) -> Self {
         let emptied = |context: &Context| Context { highest_id: context.highest_id, ..Context::default() };
         let contexts = self.contexts.iter().map(|(name, context)| (name.clone(), emptied(context))).collect();
-        Self { contexts, revision: self.revision + 1, ..Self::default() }
+        Self { contexts, has_lost_start: log_start_offset > 0, revision: self.revision + 1, ..Self::default() }
     }
 
     /// Takes in the next record of the topic.
@@ -96,10 +103,12 @@ impl State {
         if origin == Origin::Foreign {
             self.last_foreign_offset = Some(offset);
         }
-        let applied = decoded.and_then(|(key, valid_at)| match &record.value {
+        // Redpanda takes an empty value for a tombstone.
+        let value = record.value.as_ref().filter(|value| !value.is_empty());
+        let applied = decoded.and_then(|(key, valid_at)| match value {
             Some(value) => {
                 let value: Value = serde_json::from_slice(value).ok()?;
-                self.note_id(&key, &value);
+                self.note_id(&key, &value, origin);
                 if origin == Origin::Aborted {
                     return Some(());
                 }
@@ -113,11 +122,14 @@ impl State {
                 Some(())
             }
         });
-        self.skipped_records += u64::from(applied.is_none());
+        if applied.is_none() {
+            self.skipped_records += 1;
+            self.first_skipped_offset.get_or_insert(offset);
+        }
     }
 
     /// Even the id of a record that does not count is never given out, because other registries may have served it.
-    fn note_id(&mut self, key: &Key, value: &Value) {
+    fn note_id(&mut self, key: &Key, value: &Value, origin: Origin) {
         let context = match key {
             Key::Schema(subject, _) => subject.context(),
             Key::HighestId(context) => context,
@@ -126,6 +138,10 @@ impl State {
         let id = value["id"].as_i64().and_then(|id| i32::try_from(id).ok()).unwrap_or(0);
         let context = self.contexts.entry(context.to_owned()).or_default();
         context.highest_id = context.highest_id.max(id);
+        // An aborted schema has no id that anybody must remember, but an aborted note has recorded nothing.
+        if origin != Origin::Aborted || matches!(key, Key::Schema(..)) {
+            context.recorded_id = context.recorded_id.max(id);
+        }
     }
 
     fn note_spelling(&mut self, key: &Key, record: &Record) {
@@ -151,7 +167,8 @@ impl State {
             }
             Key::Mode(scope) => drop(self.modes.insert(scope, value["mode"].as_str()?.to_owned())),
             Key::DeleteSubject(subject) => {
-                let last = i32::try_from(value["version"].as_i64()?).ok()?;
+                // Redpanda names no version, and means all.
+                let last = value.get("version").map_or(Some(i32::MAX), |it| it.as_i64()?.try_into().ok())?;
                 let versions = self.subjects.get_mut(&subject).into_iter().flat_map(|it| it.range_mut(..=last));
                 versions.for_each(|(_, version)| version.is_deleted = true);
             }
@@ -175,10 +192,12 @@ impl State {
         let guid = value.guid();
         let SchemaValue { id, is_deleted, content, unknown } = value;
         let known = self.holders(name.0.context(), id).next().map(|entry| &entry.version.schema);
+        let is_ambiguous = known.is_some_and(|known| known.content.text != content.text);
         let schema = match known.filter(|known| known.content == content) {
             Some(known) => Rc::clone(known),
             None => Rc::new(StoredSchema { content, guid, lookup_digests: Default::default() }),
         };
+        self.ambiguous_ids.extend(is_ambiguous.then(|| (name.0.context().to_owned(), id)));
         for target in targets(&name.0, &schema.content) {
             self.referrers.entry(target).or_default().insert(name.clone());
         }
@@ -293,6 +312,32 @@ impl State {
 
     pub(crate) fn skipped_records(&self) -> u64 {
         self.skipped_records
+    }
+
+    pub(crate) fn first_skipped_offset(&self) -> Option<i64> {
+        self.first_skipped_offset
+    }
+
+    pub(crate) fn ambiguous_ids(&self) -> &BTreeSet<(String, i32)> {
+        &self.ambiguous_ids
+    }
+
+    /// Whether ids were given out of which no trace is left.
+    pub(crate) fn has_forgotten_ids(&self) -> bool {
+        self.has_lost_start && self.contexts.values().all(|context| context.highest_id == 0)
+    }
+
+    /// Whether only this instance knows the highest id of some context.
+    pub(crate) fn has_unrecorded_ids(&self) -> bool {
+        self.contexts.values().any(|context| context.highest_id > context.recorded_id)
+    }
+
+    /// The notes that begin every change: the highest ids that the topic lacks, and that of the default context, so
+    /// that it outlasts the loss of older records.
+    pub(crate) fn id_notes(&self) -> Vec<Record> {
+        let noted =
+            self.contexts.iter().filter(|(name, it)| *name == DEFAULT_CONTEXT || it.highest_id > it.recorded_id);
+        noted.map(|(name, it)| Key::HighestId(name.clone()).with(&json!({"id": it.highest_id}))).collect()
     }
 
     pub(crate) fn revision(&self) -> u64 {

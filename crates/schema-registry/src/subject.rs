@@ -1,4 +1,4 @@
-//! The names of subjects and contexts. `:.staging:orders-value` is the subject `orders-value` in the context `.staging`.
+//! The names of subjects and contexts. `:.staging:orders` is the subject `orders` in the context `.staging`.
 
 use std::fmt;
 use std::sync::Arc;

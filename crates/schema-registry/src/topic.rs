@@ -54,6 +54,8 @@ pub(crate) struct Topic {
     cluster_id: RefCell<Option<String>>,
     /// Ends the follower's pause, because a request waits for it.
     demand: Notify,
+    /// Tells that the whole topic was read.
+    reloads: Notify,
     /// The last stable offset, and when the question for it has begun.
     stable_end: Mutex<Option<(Instant, Result<i64, ApiError>)>>,
     /// Whether the last such question has failed.
@@ -70,6 +72,7 @@ impl Topic {
             progress: watch::Sender::default(),
             cluster_id: RefCell::default(),
             demand: Notify::new(),
+            reloads: Notify::new(),
             stable_end: Mutex::default(),
             is_unanswered: Cell::new(false),
         }
@@ -87,6 +90,11 @@ impl Topic {
 
     pub(crate) fn cluster_id(&self) -> Option<String> {
         self.cluster_id.borrow().clone()
+    }
+
+    /// Returns after the whole topic was read again.
+    pub(crate) async fn reloaded(&self) {
+        self.reloads.notified().await;
     }
 
     /// Whether the topic cannot be read at the moment.

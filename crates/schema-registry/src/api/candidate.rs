@@ -129,10 +129,21 @@ impl Candidate {
             stored.references.len() == self.content.references.len()
                 && (stored.text == self.content.text || stored.text == self.original_text)
         };
-        related().find(has_same_text).or_else(|| {
-            let own = Some(digest(self.schema.lookup_text().as_bytes()));
+        let saying_the_same = |schema: &Schema| {
+            let own = Some(digest(schema.lookup_text().as_bytes()));
             related().find(|entry| lookup_digest(state, *entry, self.is_normalized) == own)
-        })
+        };
+        let found = related().find(has_same_text).or_else(|| saying_the_same(&self.schema));
+        found.or_else(|| saying_the_same(&self.sorted(state, subject)?))
+    }
+
+    /// A JSON Schema as Karapace stores it, whatever order its clients send.
+    fn sorted(&self, state: &State, subject: &Subject) -> Option<Schema> {
+        let text = matches!(self.schema, Schema::Json(_)).then(|| self.schema.normalized_text())?;
+        Dependencies::of(state, subject, &self.content)
+            .ok()?
+            .parse(&self.content.type_name, &text, Strictness::Stored)
+            .ok()
     }
 
     /// Serializers know neither the metadata of their schema nor, with Avro, its references.

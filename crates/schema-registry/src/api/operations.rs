@@ -13,6 +13,9 @@ pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
         "next_id": i64::from(state.highest_id(&request.context)) + 1,
         "needs_take_over": state.foreign_offset().is_some(),
         "skipped_records": state.skipped_records(),
+        "first_skipped_offset": state.first_skipped_offset(),
+        "needs_next_id": state.has_forgotten_ids(),
+        "ambiguous_ids": Vec::from_iter(state.ambiguous_ids().iter().map(|(context, id)| json!({"context": context, "id": id}))),
     })
 }
 
@@ -31,7 +34,7 @@ struct NextId {
 /// Passes over ids that a lost part of the topic may have given out.
 pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
     let NextId { id } = request.body()?;
-    let highest = state.highest_id(&request.context);
+    let highest = state.highest_id(&request.context).max(state.has_forgotten_ids().into());
     if id <= highest {
         return Err(
             Code::NotPermitted.because(format!("The ids up to {highest} are used, so the next one must be higher."))

@@ -3,7 +3,7 @@
 use dohle_security::Operation;
 use serde_json::{Map, Value, json};
 
-use super::candidate::Candidate;
+use super::candidate::{Candidate, is_empty};
 use super::modes::{self, Mode};
 use super::reading::{self, Filter, no_schema};
 use super::{ApiRequest, Decided, Decision, Right, compatibility, settings};
@@ -68,7 +68,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         )));
     }
     let latest = state.live_versions(subject).next_back().map(|entry| &entry.version.schema.content);
-    if latest.is_some_and(|content| content.rule_set.is_some()) {
+    if latest.is_some_and(|content| content.rule_set.as_deref().is_some_and(|rules| !is_empty(rules))) {
         return Err(ApiError::unsupported("rule sets, which a new version would inherit from the latest one"));
     }
     let mut content = candidate.content;
@@ -77,6 +77,12 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
     let known = state.by_guid(subject.context(), content.guid()).find(|it| it.version.schema.content == content);
     let id = match known {
         Some(entry) => entry.version.id,
+        None if state.has_forgotten_ids() => {
+            return Err(Code::NotPermitted.because(
+                "The registry's topic has lost its records, so it is unknown which ids are in use. \
+                 Choose the next one with PUT /dohle/next-id.",
+            ));
+        }
         None => state.highest_id(subject.context()).checked_add(1).ok_or_else(|| used_up("ids of this context"))?,
     };
     Ok(stored(subject, number, id, content, Right::Topic(Operation::Write, subject.topic())))

@@ -57,6 +57,12 @@ pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), A
     Ok(())
 }
 
+/// Refuses a subject that another registry has made an alias of another one.
+pub(super) fn check_no_alias(state: &State, subject: &Subject) -> Result<(), ApiError> {
+    let is_alias = state.config(subject).and_then(|settings| settings.get("alias")).is_some_and(|it| !is_empty(it));
+    if is_alias { check_understood(state, subject) } else { Ok(()) }
+}
+
 pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {
     let inherits = scope.as_str().is_empty() || request.flag("defaultToGlobal")?;
     if state.config(scope).is_none() && !inherits {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use dohle_client::{ClientError, FetchPosition, FetchedBatch, IsolationLevel, TopicReader, TransactionOutcome};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::{BatchHeader, crc_is_right, records};
-use dohle_seams::Backoff;
+use dohle_seams::live::LiveClock;
+use dohle_seams::{Backoff, WallClock as _};
 use tokio::time::timeout;
 
 use super::transaction::HEADER;
@@ -17,6 +18,8 @@ use crate::state::{Origin, State};
 
 /// How long a fetch waits for records, and how often the follower looks for a topic that does not exist.
 const IDLE_WAIT: Duration = Duration::from_secs(5);
+/// After a longer pause, the topic is read anew. Brokers keep tombstones for a day by default.
+const PAUSE_MS_MAX: i64 = 60_000;
 const FETCH_BYTES: usize = 1024 * 1024;
 /// A writer looks for its own transaction among so many.
 const COMMITS_KEPT: usize = 10_000;
@@ -27,6 +30,15 @@ struct Cursor {
     offset: i64,
     /// The batch before it. If the topic no longer has that one, it has lost records or is another topic.
     last: Option<BatchHeader>,
+    /// When the last fetch has returned, by the wall clock, which goes on while a machine is suspended.
+    read_at_ms: i64,
+}
+
+impl Cursor {
+    /// Whether compaction may have removed tombstones that lay behind it.
+    fn is_stale(&self) -> bool {
+        LiveClock.now_ms() - self.read_at_ms > PAUSE_MS_MAX
+    }
 }
 
 impl Topic {
@@ -77,7 +89,7 @@ impl Topic {
                     topic = self.name,
                     "the topic of the schema registry is gone; only known ids are still served"
                 );
-                let state = self.state().successor();
+                let state = self.state().successor(0);
                 let former = self.contents.take().state;
                 self.contents.replace(Contents { state, former: Some(former), ..Contents::default() });
             }
@@ -85,7 +97,7 @@ impl Topic {
             return Ok(());
         };
         let continued = match *known {
-            Some(cursor) if is_unchanged(&mut reader, cursor).await? => cursor,
+            Some(cursor) if !cursor.is_stale() && is_unchanged(&mut reader, cursor).await? => cursor,
             _ => self.load(&mut reader).await?,
         };
         let cursor = known.insert(continued);
@@ -93,12 +105,15 @@ impl Topic {
             self.publish(cursor.offset);
             let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
             backoff.reset();
-            let mut contents = self.contents.borrow_mut();
-            let was_writable = contents.state.foreign_offset().is_none();
-            batches.iter().try_for_each(|batch| contents.take(batch, cursor))?;
-            if was_writable {
-                warn_if_foreign(&contents.state);
+            if cursor.is_stale() {
+                *cursor = self.load(&mut reader).await?;
+                continue;
             }
+            cursor.read_at_ms = LiveClock.now_ms();
+            let mut contents = self.contents.borrow_mut();
+            let before = Troubles::of(&contents.state);
+            batches.iter().try_for_each(|batch| contents.take(batch, cursor))?;
+            before.report_new(&contents.state);
         }
     }
 
@@ -112,9 +127,9 @@ impl Topic {
 
     /// Reads the whole topic. The former state serves until then.
     async fn load(&self, reader: &mut TopicReader) -> Result<Cursor, ClientError> {
-        let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None };
+        let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None, read_at_ms: 0 };
         let end = only(reader.end_offsets(&[0], IsolationLevel::ReadCommitted).await)?;
-        let mut contents = Contents { state: self.state().successor(), ..Contents::default() };
+        let mut contents = Contents { state: self.state().successor(cursor.offset), ..Contents::default() };
         while cursor.offset < end {
             let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
             batches.iter().try_for_each(|batch| contents.take(batch, &mut cursor))?;
@@ -122,17 +137,60 @@ impl Topic {
         if end < self.state().end_offset() {
             tracing::error!(topic = self.name, end, "the topic of the schema registry has lost its latest records");
         }
-        let skipped_records = contents.state.skipped_records();
-        tracing::info!(topic = self.name, end, skipped_records, "the schema registry has read its topic");
-        warn_if_foreign(&contents.state);
+        tracing::info!(topic = self.name, end, "the schema registry has read its topic");
+        Troubles::of(&self.state()).report_new(&contents.state);
         self.contents.replace(contents);
-        Ok(cursor)
+        self.reloads.notify_one();
+        Ok(Cursor { read_at_ms: LiveClock.now_ms(), ..cursor })
     }
 }
 
-fn warn_if_foreign(state: &State) {
-    if let Some(offset) = state.foreign_offset() {
-        tracing::warn!(offset, "the schema registry is read-only until POST /dohle/take-over: another one has written");
+/// What an operator must know about a state.
+struct Troubles {
+    is_foreign: bool,
+    has_forgotten_ids: bool,
+    has_skipped_records: bool,
+    ambiguous_id_count: usize,
+}
+
+impl Troubles {
+    fn of(state: &State) -> Self {
+        Self {
+            is_foreign: state.foreign_offset().is_some(),
+            has_forgotten_ids: state.has_forgotten_ids(),
+            has_skipped_records: state.skipped_records() > 0,
+            ambiguous_id_count: state.ambiguous_ids().len(),
+        }
+    }
+
+    /// Logs those of a later state that are new.
+    fn report_new(&self, state: &State) {
+        if let Some(offset) = state.foreign_offset().filter(|_| !self.is_foreign) {
+            tracing::warn!(
+                offset,
+                "the schema registry is read-only until POST /dohle/take-over: another one has written"
+            );
+        }
+        if let Some(first_offset) = state.first_skipped_offset().filter(|_| !self.has_skipped_records) {
+            let count = state.skipped_records();
+            tracing::warn!(
+                count,
+                first_offset,
+                "the schema registry skips records that are unreadable, or at a wrong offset"
+            );
+        }
+        if state.has_forgotten_ids() && !self.has_forgotten_ids {
+            tracing::error!(
+                "the topic of the schema registry has lost its records; new ids wait for PUT /dohle/next-id"
+            );
+        }
+        let count = state.ambiguous_ids().len();
+        if count > self.ambiguous_id_count {
+            tracing::error!(
+                count,
+                "the topic of the schema registry has ids with several schemas; GET /dohle/status names them"
+            );
+        }
     }
 }
 
@@ -177,7 +235,7 @@ impl Contents {
             self.commits.truncate(COMMITS_KEPT - 1);
             self.commits.push_front((header.producer_id, header.producer_epoch));
         }
-        *cursor = Cursor { offset: cursor.offset.max(header.last_offset() + 1), last: Some(header) };
+        *cursor = Cursor { offset: cursor.offset.max(header.last_offset() + 1), last: Some(header), ..*cursor };
         Ok(())
     }
 }

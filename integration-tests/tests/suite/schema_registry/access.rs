@@ -42,12 +42,12 @@ fn rows() -> [Row; 5] {
     [
         ("--operation Write --topic orders", registrations),
         ("--operation Delete --topic orders", deletions),
-        ("--operation AlterConfigs --topic invoices", vec![("PUT /config/invoices-value", level)]),
+        ("--operation Describe --operation AlterConfigs --topic invoices", vec![("PUT /config/invoices-value", level)]),
         (
             "--operation Write --topic acme_ --resource-pattern-type prefixed",
             vec![("POST /subjects/acme%2Fmoney.proto/versions", long)],
         ),
-        ("--operation AlterConfigs --cluster", of_the_cluster),
+        ("--operation Describe --operation AlterConfigs --cluster", of_the_cluster),
     ]
 }
 

@@ -5,6 +5,7 @@ use proptest::test_runner::RngSeed;
 use serde_json::json;
 
 use super::{Registry, record};
+use crate::state::State;
 
 /// Redpanda #18561: registering after a deletion gave inconsistent versions.
 #[test]
@@ -62,6 +63,25 @@ fn operator_skips_ids() {
     registry.send("PUT /dohle/next-id", &json!({"id": 1000})).unwrap();
     registry.compact();
     assert_eq!(registry.register("b", "\"long\""), Ok((1000, 1)));
+}
+
+#[test]
+fn topic_that_has_lost_all_records_gives_out_no_id_until_an_operator_chooses() {
+    let mut registry = Registry { state: State::default().successor(9), ..Registry::default() };
+    assert_eq!(registry.register("a", "\"int\""), Err(42205));
+    registry.send("PUT /dohle/next-id", &json!({"id": 1000})).unwrap();
+    assert_eq!(registry.register("a", "\"int\""), Ok((1000, 1)));
+}
+
+#[test]
+fn any_change_writes_down_the_ids_that_the_topic_has_lost() {
+    let mut before = Registry::default();
+    before.register(":.staging:a", "\"int\"").unwrap();
+    let mut registry = Registry { state: before.state.successor(0), ..Registry::default() };
+    assert!(registry.state.has_unrecorded_ids());
+    registry.send("PUT /config", &json!({"compatibility": "NONE"})).unwrap();
+    registry.compact();
+    assert_eq!(registry.register(":.staging:a", "\"long\""), Ok((2, 1)));
 }
 
 proptest! {

@@ -79,3 +79,29 @@ fn unreadable_schema_is_served_and_an_unknown_setting_is_not_passed_over() {
     assert_eq!(registry.register("b", "\"int\""), Ok((2, 1)));
     assert_eq!(registry.register("a", "\"int\""), Err(409));
 }
+
+#[test]
+fn redpandas_deletion_of_a_subject_names_no_version() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 1, "\"int\""));
+    let key = r#"{"keytype":"DELETE_SUBJECT","subject":"a","magic":0,"seq":1,"node":0}"#;
+    registry.append_foreign(key, Some(json!({"subject": "a"})));
+    assert_eq!(registry.call("GET /subjects"), Ok(json!([])));
+}
+
+#[test]
+fn json_schema_that_karapace_has_sorted_is_found() {
+    let mut registry = Registry::default();
+    let stored = json!({"id": 4, "schemaType": "JSON", "schema": r#"{"properties":{},"type":"object"}"#});
+    registry.append_foreign(FIRST, Some(stored));
+    let sent = json!({"schemaType": "JSON", "schema": r#"{"type":"object","properties":{}}"#});
+    assert_eq!(registry.send("POST /subjects/a/versions", &sent).unwrap()["id"], 4);
+}
+
+#[test]
+fn id_with_two_schemas_is_named() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 8, "\"int\""));
+    registry.append_foreign(&FIRST.replace("\"a\"", "\"b\""), value(1, 8, "\"long\""));
+    assert_eq!(registry.call("GET /dohle/status").unwrap()["ambiguous_ids"], json!([{"context": ".", "id": 8}]));
+}
