@@ -9,7 +9,7 @@ use dohle_integration_tests::checkout::package_folder;
 use dohle_integration_tests::families::python_environment;
 use dohle_integration_tests::process::said;
 use dohle_integration_tests::requirement::{program, skip};
-use dohle_record_formats::{Format, Part, Payload, Schema, SchemaLookup, SchemaType, decode};
+use dohle_record_formats::{Format, Part, Payload, Reference, Schema, SchemaLookup, SchemaType, decode};
 use libtest_mimic::{Completion, Trial};
 use serde::Deserialize;
 use serde_json::Value;
@@ -26,7 +26,8 @@ const PREFIX: [u8; 5] = [0, 0, 0, 0, 1];
 struct Sample {
     r#type: String,
     schema: String,
-    references: Vec<String>,
+    /// Their names and texts.
+    references: Vec<(String, String)>,
     values: Vec<Written>,
 }
 
@@ -61,7 +62,8 @@ fn compare() -> Result<()> {
 
 fn check(sample: &Sample) -> Result<()> {
     let schema_type = if sample.r#type == "AVRO" { SchemaType::Avro } else { SchemaType::Protobuf };
-    let schema = Schema::parse(schema_type, &sample.schema, &sample.references)?;
+    let references: Vec<_> = sample.references.iter().map(|(name, text)| Reference { name, text }).collect();
+    let schema = Schema::parse(schema_type, &sample.schema, &references)?;
     for Written { bytes, json } in &sample.values {
         let body = (0..bytes.len()).step_by(2).map(|at| u8::from_str_radix(&bytes[at..at + 2], 16));
         let value: Bytes = PREFIX.into_iter().map(Ok).chain(body).collect::<Result<_, _>>()?;

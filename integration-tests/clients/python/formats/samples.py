@@ -194,7 +194,7 @@ def protobuf_samples(count):
             yield {
                 "type": "PROTOBUF",
                 "schema": form[package],
-                "references": [form[it] for it in names],
+                "references": [(f"{it}.proto", form[it]) for it in names],
                 "values": values,
             }
 
