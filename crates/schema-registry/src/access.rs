@@ -17,7 +17,7 @@ use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use dohle_security::login::Account;
 use dohle_security::{Operation, SaslMechanism};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 use crate::api::Right;
@@ -30,6 +30,10 @@ use crate::settings::Anonymous;
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 /// For how long it does while no broker answers.
 const LOGIN_LIFETIME_IN_OUTAGE: Duration = Duration::from_hours(24);
+/// For how long refused credentials are refused without asking again.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(2);
+/// Further logins wait. Those under way count as failures, so they must stay below the limit for an address.
+const CONCURRENT_LOGINS_MAX: usize = 16;
 const LOGINS_MAX: usize = 10_000;
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -37,6 +41,17 @@ const PATIENCE: Duration = Duration::from_secs(3);
 pub(crate) enum Credentials {
     Password { user: String, password: String },
     Token(String),
+}
+
+impl Credentials {
+    /// The name under which its failures are counted.
+    fn guessed_name(&self) -> String {
+        match self {
+            Self::Password { user, .. } => user.clone(),
+            // Many applications may have tokens, which nobody can guess.
+            Self::Token(token) => STANDARD.encode(digest(token.as_bytes())),
+        }
+    }
 }
 
 /// Whose rights count.
@@ -59,6 +74,14 @@ impl Caller {
 }
 
 /// What the brokers have said about some credentials.
+#[derive(Clone, Copy, Default)]
+enum Verdict {
+    #[default]
+    Unknown,
+    Accepted(Login),
+    Refused(Instant),
+}
+
 #[derive(Clone, Copy)]
 struct Login {
     mechanism: SaslMechanism,
@@ -74,8 +97,9 @@ pub(crate) struct Access {
     has_logins: bool,
     anonymous: Anonymous,
     attempts: RefCell<LoginAttempts>,
+    turns: Semaphore,
     /// By the digest of the header, so that no password is kept. Requests with the same one wait for each other.
-    logins: RefCell<HashMap<Digest, Rc<Mutex<Option<Login>>>>>,
+    logins: RefCell<HashMap<Digest, Rc<Mutex<Verdict>>>>,
 }
 
 impl Access {
@@ -86,6 +110,7 @@ impl Access {
             has_logins,
             anonymous,
             attempts: RefCell::default(),
+            turns: Semaphore::new(CONCURRENT_LOGINS_MAX),
             logins: RefCell::default(),
         }
     }
@@ -97,59 +122,62 @@ impl Access {
         };
         let credentials = credentials(header).ok_or_else(no_credentials)?;
         let slot = self.slot(digest(header));
-        let mut login = slot.lock().await;
-        let known = login.filter(|it| it.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE);
-        if let Some(known) = known.filter(|it| it.tried.elapsed() < LOGIN_LIFETIME) {
-            return Ok(Caller::User(credentials, known.mechanism));
+        let mut verdict = slot.lock().await;
+        let known = match *verdict {
+            Verdict::Accepted(login) if login.tried.elapsed() < LOGIN_LIFETIME => {
+                return Ok(Caller::User(credentials, login.mechanism));
+            }
+            Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME => return Err(refused_login()),
+            Verdict::Accepted(login) => Some(login).filter(|it| it.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE),
+            Verdict::Refused(_) | Verdict::Unknown => None,
+        };
+        let _turn = self.turns.acquire().await;
+        // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
+        let guess = matches!(*verdict, Verdict::Unknown).then(|| credentials.guessed_name());
+        if guess.as_ref().is_some_and(|name| !self.attempts.borrow_mut().admit(Instant::now(), peer, name)) {
+            return Err(Code::TooManyRequests.because("Too many logins have failed. Wait for a minute."));
         }
-        let result = self.log_in(peer, &credentials, known).await;
-        *login = result.as_ref().ok().copied();
-        Ok(Caller::User(credentials, result?.mechanism))
+        let result = self.log_in(&credentials, known).await;
+        if let Ok(None) = result {
+            *verdict = Verdict::Refused(Instant::now());
+            // The name is left out, because people type passwords into the wrong field.
+            guess.inspect(|_| tracing::info!(%peer, "a login to the schema registry has failed"));
+            return Err(refused_login());
+        }
+        guess.inspect(|name| self.attempts.borrow_mut().succeeded(peer, name));
+        let login = result?.ok_or_else(refused_login)?;
+        *verdict = Verdict::Accepted(login);
+        Ok(Caller::User(credentials, login.mechanism))
     }
 
-    fn slot(&self, key: Digest) -> Rc<Mutex<Option<Login>>> {
+    fn slot(&self, key: Digest) -> Rc<Mutex<Verdict>> {
         let mut logins = self.logins.borrow_mut();
         // Failures go first, then logins that have expired, and then all.
         for age_max in [LOGIN_LIFETIME_IN_OUTAGE, LOGIN_LIFETIME, Duration::ZERO] {
             if logins.len() >= LOGINS_MAX {
-                let is_kept = |login: Option<Login>| login.is_some_and(|it| it.accepted.elapsed() < age_max);
-                logins.retain(|_, slot| slot.try_lock().map_or(true, |login| is_kept(*login)));
+                let is_kept =
+                    |it: Verdict| matches!(it, Verdict::Accepted(login) if login.accepted.elapsed() < age_max);
+                logins.retain(|_, slot| slot.try_lock().map_or(true, |verdict| is_kept(*verdict)));
             }
         }
         Rc::clone(logins.entry(key).or_default())
     }
 
-    async fn log_in(&self, peer: IpAddr, credentials: &Credentials, known: Option<Login>) -> Result<Login, ApiError> {
-        let guessed = match credentials {
-            Credentials::Password { user, .. } => user.clone(),
-            // Many applications may have tokens, which nobody can guess.
-            Credentials::Token(token) => STANDARD.encode(digest(token.as_bytes())),
-        };
-        // Those who guess do not lock out an application that has logged in before.
-        if known.is_none() && !self.attempts.borrow_mut().admit(Instant::now(), peer, &guessed) {
-            return Err(Code::TooManyRequests.because("Too many logins have failed. Wait for a minute."));
-        }
+    /// `None` if the brokers refuse the credentials. While none answers, a `known` login goes on.
+    async fn log_in(&self, credentials: &Credentials, known: Option<Login>) -> Result<Option<Login>, ApiError> {
         let mechanisms = known.map_or_else(|| self.mechanisms(credentials), |known| vec![known.mechanism]);
         for mechanism in mechanisms {
             let cluster = self.cluster_of(credentials, mechanism)?;
-            let error = match cluster.operation_within("authenticate", PATIENCE).open(Route::Any).await {
-                Ok(_) => None,
-                Err(error) if is_refused_login(&error) => continue,
-                Err(error) => Some(error),
-            };
-            if known.is_none() {
-                self.attempts.borrow_mut().succeeded(peer, &guessed);
-            }
+            let opened = cluster.operation_within("authenticate", PATIENCE).open(Route::Any).await;
             let now = Instant::now();
-            return match (error, known) {
-                (None, _) => Ok(Login { mechanism, accepted: now, tried: now }),
-                (Some(error), Some(known)) if error.is_temporary() => Ok(Login { tried: now, ..known }),
-                (Some(error), _) => Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}"))),
+            return match (opened, known) {
+                (Ok(_), _) => Ok(Some(Login { mechanism, accepted: now, tried: now })),
+                (Err(error), _) if is_refused_login(&error) => continue,
+                (Err(error), Some(known)) if error.is_temporary() => Ok(Some(Login { tried: now, ..known })),
+                (Err(error), _) => Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}"))),
             };
         }
-        // The name is left out, because people type passwords into the wrong field.
-        tracing::info!(%peer, "a login to the schema registry has failed");
-        Err(refused_login())
+        Ok(None)
     }
 
     /// HTTP does not name the mechanism of a password, so the registry tries its own one first, and then the others.

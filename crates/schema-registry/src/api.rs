@@ -92,7 +92,11 @@ pub(crate) fn freshness(request: &ApiRequest) -> Freshness {
         ("GET", ["schemas", "ids", _]) if request.text("fetchMaxId").is_some() => Freshness::LatestIfAvailable,
         ("GET", [] | ["schemas", "types"] | ["associations", ..]) => Freshness::Any,
         ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]) => Freshness::Any,
-        ("GET", ["subjects", _, "versions", version]) if is_number(version) => Freshness::LatestIfAvailable,
+        ("GET", ["subjects", _, "versions", version] | ["subjects", _, "versions", version, "schema"])
+            if is_number(version) =>
+        {
+            Freshness::LatestIfAvailable
+        }
         ("POST", ["subjects", _] | ["subjects", _, "versions"]) => Freshness::LatestIfAvailable,
         _ => Freshness::Latest,
     }

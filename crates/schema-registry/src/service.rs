@@ -27,7 +27,9 @@ const BODY_BYTES_MAX: usize = 3 * dohle_schemas::limits::TEXT_BYTES_MAX;
 /// The bodies of all requests. Further ones wait.
 const ALL_BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
-/// No further attempt at a change begins after this time. It outlasts the failover from a frozen broker.
+/// No further attempt at catching up begins after this time. It outlasts the session of a frozen broker.
+const FAILOVER_TIME_MAX: Duration = Duration::from_secs(12);
+/// The same for a change, which may also have to compete with other instances.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct Service {
@@ -140,9 +142,16 @@ impl Service {
         if let Some(decision) = (freshness == Freshness::Any).then(of_former_topic).flatten() {
             return Ok(decision);
         }
-        match self.topic.catch_up().await {
-            Ok(()) => self.decide(request),
-            Err(error) => (freshness != Freshness::Latest).then(known).flatten().ok_or(error),
+        let deadline = Instant::now() + FAILOVER_TIME_MAX;
+        loop {
+            let Err(error) = self.topic.catch_up().await else { return self.decide(request) };
+            if let Some(decision) = (freshness != Freshness::Latest).then(known).flatten() {
+                return Ok(decision);
+            }
+            if !error.is_temporary() || Instant::now() >= deadline {
+                return Err(error);
+            }
+            sleep(Duration::from_millis(100)).await;
         }
     }
 

@@ -30,7 +30,8 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     if let Some(known) = candidate.find(state, subject, Filter::Live) {
         let has_other_id = candidate.id.is_some_and(|id| id != known.version.id);
         let has_other_number = candidate.version.is_some_and(|number| number != known.number);
-        if !has_other_id && !(has_other_number && mode == Mode::Import) {
+        let is_import_of_another = has_other_number && mode == Mode::Import;
+        if !has_other_id && !is_import_of_another {
             return Ok(answer_for_known(known));
         }
     }

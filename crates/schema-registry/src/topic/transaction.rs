@@ -52,6 +52,8 @@ impl From<ClientError> for Failure {
                 | ErrorCode::InvalidProducerIdMapping
                 | ErrorCode::InvalidTxnState
                 | ErrorCode::TransactionAbortable
+                // Kafka answers so if the end of a transaction races with its fencing.
+                | ErrorCode::UnknownServerError
                 | ErrorCode::UnknownTopicId,
             ) => overtaken(),
             Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => Self::Lasting(Code::TooLarge.because(
