@@ -9,7 +9,7 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 use dohle_integration_tests::checkout::package_folder;
 
 /// The workspace crates that each crate may depend on. The list is kept minimal: adding an edge is a design decision.
-const ALLOWED: [(&str, &[&str]); 43] = [
+const ALLOWED: [(&str, &[&str]); 45] = [
     ("model", &[]),
     ("seams", &["model"]),
     ("config", &["model"]),
@@ -188,7 +188,7 @@ const BELOW_BROKER: [&str; 23] = [
 
 /// The binary starts the broker with the network and store that it links, formats folders with the storage tool, and
 /// asks clusters for their state.
-const BELOW_CLI: [&str; 18] = [
+const BELOW_CLI: [&str; 20] = [
     "model",
     "mirroring",
     "bucket",

@@ -148,6 +148,8 @@ async fn serve(
 fn start_registry(overrides: &Settings, layout: &Layout) -> anyhow::Result<Option<Registry>> {
     const LISTENER: &str = "registry.listener";
     let property = |name: &str| match overrides.get(name) {
+        // All clients of these nodes are anonymous.
+        None if name == "registry.anonymous.access" => Some("write".to_owned()),
         None if name == LISTENER && layout.broker_port(1) != USUAL_PORT => Some("127.0.0.1:0".to_owned()),
         setting => setting.map(|setting| setting.value.clone()),
     };

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use dohle_client::Properties;
 use dohle_schema_registry::{Registry, Settings};
 use dohle_seams::live::LiveDisk;
@@ -42,7 +43,7 @@ pub(crate) struct RegistryOptions {
     listen: Option<String>,
 
     /// Topic with the schemas (registry.topic) [default: _schemas]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     topic: Option<String>,
 
     /// File with registry.* properties, as in the settings of a node: also the key store

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dohle_client::admin::operation_name;
-use dohle_client::{ClientError, Cluster, Properties, Route};
+use dohle_client::{Admin, ClientError, Cluster, Properties, Route};
 use dohle_http::server::LoginAttempts;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -208,6 +208,15 @@ impl Access {
         let cluster = match caller {
             Caller::User(credentials, mechanism) => self.cluster_of(credentials, *mechanism)?,
             Caller::Anonymous if self.anonymous == Anonymous::Write => self.own_cluster.clone(),
+            Caller::Anonymous if self.anonymous == Anonymous::WriteWithoutAcls => {
+                if !Admin::new(self.own_cluster.clone()).has_authorizer().await? {
+                    return Ok(());
+                }
+                return Err(Code::Forbidden.because(
+                    "The cluster has ACLs, and callers of this registry cannot log in. Let it connect with SASL, or \
+                     set registry.anonymous.access=write, which gives every caller the rights of User:ANONYMOUS.",
+                ));
+            }
             Caller::Anonymous if self.has_logins => return Err(no_credentials()),
             Caller::Anonymous => return Err(Code::Forbidden.because("registry.anonymous.access permits no changes.")),
         };

@@ -137,7 +137,7 @@ fn anonymous_access(
 ) -> Result<Anonymous, SettingsError> {
     match chosen {
         None if has_logins => Ok(Anonymous::None),
-        None if !has_certificate => Ok(Anonymous::Write),
+        None if !has_certificate => Ok(Anonymous::WriteWithoutAcls),
         None | Some(Anonymous::None) if !has_logins => Err(invalid(
             "anonymous.access",
             "callers cannot log in, because the registry does not connect with SASL. Set this to read, or to write, \
@@ -152,7 +152,7 @@ fn warn_of_exposure(settings: &Settings, has_logins: bool, anonymous: Anonymous)
     if has_logins && settings.tls.is_none() {
         tracing::warn!(%address, "passwords reach the schema registry unencrypted: set registry.ssl.keystore.location");
     }
-    if anonymous == Anonymous::Write {
+    if matches!(anonymous, Anonymous::Write | Anonymous::WriteWithoutAcls) {
         tracing::warn!(%address, "whoever reaches the schema registry can change it without a login");
     }
 }
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn callers_get_the_registrys_account_only_by_choice() {
-        assert_eq!(anonymous_access(None, false, false).unwrap(), Anonymous::Write);
+        assert_eq!(anonymous_access(None, false, false).unwrap(), Anonymous::WriteWithoutAcls);
         assert_eq!(anonymous_access(None, true, false).unwrap(), Anonymous::None);
         assert_eq!(anonymous_access(Some(Anonymous::Read), false, true).unwrap(), Anonymous::Read);
         assert!(anonymous_access(None, false, true).is_err());

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dohle_seams::live::LiveRandomness;
 use dohle_seams::{Backoff, jitter};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::{Request, Response, StatusCode};
 use serde_json::json;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::{Access, Caller};
@@ -24,8 +24,8 @@ use crate::topic::{Failure, Topic, Transaction};
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// The largest schema, with the escapes of JSON.
 const BODY_BYTES_MAX: usize = 3 * dohle_schemas::limits::TEXT_BYTES_MAX;
-/// The bodies of all requests. Further ones wait.
-const ALL_BODIES_BYTES_MAX: usize = 8 * BODY_BYTES_MAX;
+/// The bodies of all requests. Further ones are refused.
+const ALL_BODIES_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// No further attempt at catching up begins after this time. It outlasts the session of a frozen broker.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(12);
@@ -72,17 +72,8 @@ impl Service {
             );
         }
         let caller = self.access.authenticate(peer, head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
-        let too_large = || Code::TooLarge.because(format!("The body has more than {BODY_BYTES_MAX} bytes."));
-        let size_bytes = body.size_hint().upper().unwrap_or(BODY_BYTES_MAX as u64);
-        let size_bytes =
-            u32::try_from(size_bytes).ok().filter(|it| *it as usize <= BODY_BYTES_MAX).ok_or_else(too_large)?;
-        // The queue is fair, so a request without a body would wait behind others for nothing.
-        let _room = if size_bytes > 0 { self.body_bytes.acquire_many(size_bytes).await.ok() } else { None };
-        let body = match timeout(BODY_TIME_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await {
-            Ok(Ok(collected)) => collected.to_bytes(),
-            Ok(Err(error)) if error.is::<LengthLimitError>() => return Err(too_large()),
-            Ok(Err(_)) | Err(_) => return Err(Code::RequestTimeout.because("The body is incomplete.")),
-        };
+        let incomplete = |_| Code::RequestTimeout.because("The body is incomplete.");
+        let (body, _room) = timeout(BODY_TIME_MAX, self.read_body(body)).await.map_err(incomplete)??;
         let request = ApiRequest::new(head.method, &head.uri, body)?;
         let decision = self.decide_freshly(&request).await?;
         let Some(change) = decision.change else { return Ok(decision.answer) };
@@ -96,6 +87,28 @@ impl Service {
             }
         }
         answer
+    }
+
+    /// Returns the body, and its share of the memory for all bodies. Only bytes that have arrived count, so that a
+    /// client that stalls takes no room.
+    async fn read_body(&self, mut body: Incoming) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ApiError> {
+        let mut bytes = Vec::new();
+        let mut room: Option<SemaphorePermit<'_>> = None;
+        loop {
+            if bytes.len() as u64 + body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+                return Err(Code::TooLarge.because(format!("The body has more than {BODY_BYTES_MAX} bytes.")));
+            }
+            let Some(frame) = body.frame().await else { return Ok((bytes.into(), room)) };
+            let frame = frame.map_err(|_| Code::BadRequest.because("The body is incomplete."))?;
+            let Ok(part) = frame.into_data() else { continue };
+            let more = self.body_bytes.try_acquire_many(u32::try_from(part.len()).unwrap_or(u32::MAX));
+            let more = more.map_err(|_| Code::TooManyRequests.because("Too many large requests are under way."))?;
+            match &mut room {
+                Some(room) => room.merge(more),
+                None => room = Some(more),
+            }
+            bytes.extend_from_slice(&part);
+        }
     }
 
     /// Writes down the highest ids whenever the topic has lost them, before an instance that has never seen them gives

@@ -30,6 +30,8 @@ pub(crate) enum Anonymous {
     Read,
     /// Also the changes for which the registry's own account has the right.
     Write,
+    /// The same unless the cluster has ACLs, whose `User:ANONYMOUS` may be a super user. Nobody has chosen this.
+    WriteWithoutAcls,
 }
 
 /// How the registry serves its callers.

@@ -82,6 +82,10 @@ pub(super) fn put(state: &State, request: &ApiRequest, scope: &Subject) -> Decid
     if let Some(name) = first_unsupported(&wanted) {
         return Err(ApiError::unsupported(&format!("the setting {name}")));
     }
+    let is_known = |name: &str| ["compatibility", LEVEL, NORMALIZE].contains(&name) || UNSUPPORTED.contains(&name);
+    if let Some((name, _)) = wanted.iter().find(|(name, value)| !is_known(name) && !is_empty(value)) {
+        return Err(ApiError::unsupported(&format!("the setting {name:.50}")));
+    }
     let given = |name: &str| wanted.get(name).filter(|value| !value.is_null());
     let mut settings = state.config(scope).cloned().unwrap_or_default();
     let mut answer = Map::new();

@@ -90,7 +90,14 @@ impl<'a> Transaction<'a> {
             ..Default::default()
         };
         let check = |answer: &InitProducerIdResponse| ClientError::check(answer.error_code, None);
-        let answer = transaction.ask("initProducerId", i16::MAX, &request, check).await?;
+        let answer =
+            transaction.ask("initProducerId", i16::MAX, &request, check).await.map_err(|error| match error {
+                ClientError::TimedOut(text) => ClientError::TimedOut(format!(
+                    "{text} Changes need the topic __transaction_state, and as many brokers as \
+                 transaction.state.log.replication.factor for creating it."
+                )),
+                other => other,
+            })?;
         transaction.producer = (answer.producer_id, answer.producer_epoch);
         topic.wait_for(topic.end_offset(IsolationLevel::ReadUncommitted).await?).await?;
         Ok(transaction)
