@@ -34,6 +34,7 @@ const LOGIN_LIFETIME_IN_OUTAGE: Duration = Duration::from_hours(24);
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(2);
 /// Further logins wait. Those under way count as failures, so they must stay below the limit for an address.
 const CONCURRENT_LOGINS_MAX: usize = 16;
+const LOCKOUT: Duration = Duration::from_secs(60);
 const LOGINS_MAX: usize = 10_000;
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -44,10 +45,10 @@ pub(crate) enum Credentials {
 }
 
 impl Credentials {
-    /// The name under which its failures are counted.
+    /// The name under which its failures are counted. It is short, whatever the caller has sent.
     fn guessed_name(&self) -> String {
         match self {
-            Self::Password { user, .. } => user.clone(),
+            Self::Password { user, .. } => STANDARD.encode(digest(user.as_bytes())),
             // Many applications may have tokens, which nobody can guess.
             Self::Token(token) => STANDARD.encode(digest(token.as_bytes())),
         }
@@ -98,6 +99,8 @@ pub(crate) struct Access {
     anonymous: Anonymous,
     attempts: RefCell<LoginAttempts>,
     turns: Semaphore,
+    /// When a guess at a user's password from an address was last turned away.
+    lockouts: RefCell<HashMap<(IpAddr, String), Instant>>,
     /// By the digest of the header, so that no password is kept. Requests with the same one wait for each other.
     logins: RefCell<HashMap<Digest, Rc<Mutex<Verdict>>>>,
 }
@@ -111,6 +114,7 @@ impl Access {
             anonymous,
             attempts: RefCell::default(),
             turns: Semaphore::new(CONCURRENT_LOGINS_MAX),
+            lockouts: RefCell::default(),
             logins: RefCell::default(),
         }
     }
@@ -121,6 +125,11 @@ impl Access {
             return if self.anonymous == Anonymous::None { Err(no_credentials()) } else { Ok(Caller::Anonymous) };
         };
         let credentials = credentials(header).ok_or_else(no_credentials)?;
+        // Also the right password, or the difference would tell it from the wrong ones.
+        let lockout = self.lockouts.borrow().get(&(peer, credentials.guessed_name())).copied();
+        if lockout.is_some_and(|time| time.elapsed() < LOCKOUT) {
+            return Err(too_many_logins());
+        }
         let slot = self.slot(digest(header));
         let mut verdict = slot.lock().await;
         let known = match *verdict {
@@ -135,7 +144,14 @@ impl Access {
         // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
         let guess = matches!(*verdict, Verdict::Unknown).then(|| credentials.guessed_name());
         if guess.as_ref().is_some_and(|name| !self.attempts.borrow_mut().admit(Instant::now(), peer, name)) {
-            return Err(Code::TooManyRequests.because("Too many logins have failed. Wait for a minute."));
+            let mut lockouts = self.lockouts.borrow_mut();
+            if lockouts.len() >= LOGINS_MAX {
+                lockouts.retain(|_, time| time.elapsed() < LOCKOUT);
+            }
+            if lockouts.len() < LOGINS_MAX {
+                lockouts.insert((peer, credentials.guessed_name()), Instant::now());
+            }
+            return Err(too_many_logins());
         }
         let result = self.log_in(&credentials, known).await;
         if let Ok(None) = result {
@@ -279,6 +295,10 @@ fn is_refused_login(error: &ClientError) -> bool {
 fn no_credentials() -> ApiError {
     Code::Unauthorized
         .because("Log in with the user and password of a Kafka account (Basic), or with its token (Bearer).")
+}
+
+fn too_many_logins() -> ApiError {
+    Code::TooManyRequests.because("Too many logins have failed. Wait for a minute.")
 }
 
 fn refused_login() -> ApiError {

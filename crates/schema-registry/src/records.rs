@@ -23,6 +23,9 @@ pub(crate) enum Key {
     DeleteSubject(Subject),
     /// Its value has the highest id of a context, whose schema compaction may have removed.
     HighestId(String),
+    /// Its value has the id below which no context gives out any, and the log start offset at which an operator has
+    /// chosen it.
+    NextId,
     /// Its value has the offset before which an operator has accepted the records of other registries.
     TakeOver,
     /// Follows each commit, because Karapace is not ready while the topic ends in a marker.
@@ -54,6 +57,7 @@ impl Key {
             ("MODE", _) => Self::Mode(subject),
             ("DELETE_SUBJECT", _) => Self::DeleteSubject(subject),
             ("NOOP", Some("highest-id")) => Self::HighestId(members.context?),
+            ("NOOP", Some("next-id")) => Self::NextId,
             ("NOOP", Some("take-over")) => Self::TakeOver,
             ("NOOP", Some("end")) => Self::End,
             _ => Self::Other,
@@ -75,6 +79,7 @@ impl Key {
             Self::HighestId(context) => {
                 ("NOOP", String::new(), 0, Some(format!(r#""highest-id","context":{}"#, json!(context))))
             }
+            Self::NextId => ("NOOP", String::new(), 0, Some(r#""next-id""#.to_owned())),
             Self::TakeOver => ("NOOP", String::new(), 0, Some(r#""take-over""#.to_owned())),
             Self::End => ("NOOP", String::new(), 0, Some(r#""end""#.to_owned())),
             Self::Other => ("NOOP", String::new(), 0, None),
@@ -168,6 +173,7 @@ mod tests {
             (Key::Mode(subject.clone()), r#"{"keytype":"MODE","subject":"a\"b","magic":0}"#),
             (Key::DeleteSubject(subject), r#"{"keytype":"DELETE_SUBJECT","subject":"a\"b","magic":0}"#),
             (Key::HighestId(".".into()), r#"{"keytype":"NOOP","magic":0,"dohle":"highest-id","context":"."}"#),
+            (Key::NextId, r#"{"keytype":"NOOP","magic":0,"dohle":"next-id"}"#),
             (Key::TakeOver, r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#),
             (Key::End, r#"{"keytype":"NOOP","magic":0,"dohle":"end"}"#),
         ] {

@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::access::{Access, Caller};
 use crate::api::{self, Answer, ApiRequest, Decision, Freshness, Right};
 use crate::error::{ApiError, Code};
-use crate::state::State;
 use crate::topic::{Failure, Topic, Transaction};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -31,6 +30,8 @@ const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(12);
 /// The same for a change, which may also have to compete with other instances.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
+/// The pause between attempts to write down lost ids.
+const RECORD_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Service {
     pub(crate) topic: Topic,
@@ -112,19 +113,22 @@ impl Service {
     }
 
     /// Writes down the highest ids whenever the topic has lost them, before an instance that has never seen them gives
-    /// them out again. If that fails, the next change carries them.
+    /// them out again. It does not create the topic, which an operator may be about to restore.
     pub(crate) async fn record_lost_ids(&self) -> Infallible {
+        let mut has_warned = false;
         loop {
-            self.topic.reloaded().await;
-            let _turn = self.turn.lock().await;
-            let deadline = Instant::now() + CHANGE_TIME_MAX;
-            let is_due = |state: &State| state.has_unrecorded_ids() && state.foreign_offset().is_none();
-            while is_due(&self.topic.state()) && Instant::now() < deadline {
-                match self.commit_id_notes().await {
-                    Err(Failure::Transient(_)) => sleep(jitter(Duration::from_secs(1), &LiveRandomness)).await,
-                    Ok(()) | Err(Failure::Lasting(_)) => break,
-                }
+            let _ = timeout(RECORD_AGAIN, self.topic.reloaded()).await;
+            if !self.topic.exists() || !self.topic.state().is_own() || self.topic.state().id_notes().is_empty() {
+                continue;
             }
+            let _turn = self.turn.lock().await;
+            let result = self.commit_id_notes().await;
+            if let Err(Failure::Transient(error) | Failure::Lasting(error)) = &result
+                && !has_warned
+            {
+                tracing::warn!(%error, "only this schema registry knows the highest ids, and cannot write them down yet");
+            }
+            has_warned = result.is_err();
         }
     }
 

@@ -78,8 +78,14 @@ pub(crate) struct State {
     first_skipped_offset: Option<i64>,
     /// The ids, with their contexts, that records have given to different schemas.
     ambiguous_ids: BTreeSet<(String, i32)>,
-    /// Whether records were deleted from the start of the topic, which compaction does not do.
-    has_lost_start: bool,
+    /// Compaction leaves it at zero, so any other value means that records are lost.
+    log_start_offset: i64,
+    /// The log start offset at which an operator has last chosen the next id.
+    accepted_start_offset: i64,
+    /// No context gives out an id up to this one.
+    skipped_id: i32,
+    /// Whether the topic was another registry's before it lost its records, and has had none of ours since.
+    was_foreign: bool,
     /// Rises with each record that a decision may depend on.
     revision: u64,
 }
@@ -87,9 +93,11 @@ pub(crate) struct State {
 impl State {
     /// An empty state for reading the topic again. It gives out no id that this one has seen.
     pub(crate) fn successor(&self, log_start_offset: i64) -> Self {
-        let emptied = |context: &Context| Context { highest_id: context.highest_id, ..Context::default() };
-        let contexts = self.contexts.iter().map(|(name, context)| (name.clone(), emptied(context))).collect();
-        Self { contexts, has_lost_start: log_start_offset > 0, revision: self.revision + 1, ..Self::default() }
+        let emptied =
+            |name: &str| (name.to_owned(), Context { highest_id: self.highest_id(name), ..Context::default() });
+        let contexts = self.contexts.keys().map(String::as_str).chain([DEFAULT_CONTEXT]).map(emptied).collect();
+        let was_foreign = self.was_foreign || self.foreign_offset().is_some();
+        Self { contexts, log_start_offset, was_foreign, revision: self.revision + 1, ..Self::default() }
     }
 
     /// Takes in the next record of the topic.
@@ -100,6 +108,7 @@ impl State {
         }
         self.revision += 1;
         self.end_offset = offset + 1;
+        self.was_foreign &= origin != Origin::Own;
         if origin == Origin::Foreign {
             self.last_foreign_offset = Some(offset);
         }
@@ -173,6 +182,11 @@ impl State {
                 versions.for_each(|(_, version)| version.is_deleted = true);
             }
             Key::TakeOver if origin == Origin::Own => self.taken_over_before = value["offset"].as_i64()?,
+            Key::NextId => {
+                let next = i32::try_from(value["id"].as_i64()?).ok()?;
+                self.skipped_id = self.skipped_id.max(next.saturating_sub(1));
+                self.accepted_start_offset = value["log_start_offset"].as_i64()?;
+            }
             Key::TakeOver | Key::HighestId(_) | Key::End | Key::Other => {}
         }
         Some(())
@@ -183,7 +197,7 @@ impl State {
             Key::Schema(subject, number) => self.remove_version(&(subject, number)),
             Key::Config(scope) => drop(self.configs.remove(&scope)),
             Key::Mode(scope) => drop(self.modes.remove(&scope)),
-            Key::DeleteSubject(_) | Key::HighestId(_) | Key::TakeOver | Key::End | Key::Other => {}
+            Key::DeleteSubject(_) | Key::HighestId(_) | Key::NextId | Key::TakeOver | Key::End | Key::Other => {}
         }
     }
 
@@ -274,9 +288,9 @@ impl State {
         self.contexts.iter().filter(|(_, context)| !context.holders.is_empty()).map(|(name, _)| name.as_str())
     }
 
-    /// Zero if the context has never had a schema.
+    /// The highest id that was given out in a context, or skipped.
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
-        self.contexts.get(context).map_or(0, |context| context.highest_id)
+        self.contexts.get(context).map_or(0, |context| context.highest_id).max(self.skipped_id)
     }
 
     /// The versions that refer to this one, including those that are softly deleted.
@@ -322,22 +336,24 @@ impl State {
         &self.ambiguous_ids
     }
 
-    /// Whether ids were given out of which no trace is left.
+    pub(crate) fn log_start_offset(&self) -> i64 {
+        self.log_start_offset
+    }
+
+    /// Whether ids may have been given out of which no trace is left.
     pub(crate) fn has_forgotten_ids(&self) -> bool {
-        self.has_lost_start && self.contexts.values().all(|context| context.highest_id == 0)
+        self.log_start_offset > self.accepted_start_offset
     }
 
-    /// Whether only this instance knows the highest id of some context.
-    pub(crate) fn has_unrecorded_ids(&self) -> bool {
-        self.contexts.values().any(|context| context.highest_id > context.recorded_id)
+    /// Whether the registry may write without a request.
+    pub(crate) fn is_own(&self) -> bool {
+        !self.was_foreign && self.foreign_offset().is_none()
     }
 
-    /// The notes that begin every change: the highest ids that the topic lacks, and that of the default context, so
-    /// that it outlasts the loss of older records.
+    /// The notes with the highest ids that only this instance knows, because the topic has lost them.
     pub(crate) fn id_notes(&self) -> Vec<Record> {
-        let noted =
-            self.contexts.iter().filter(|(name, it)| *name == DEFAULT_CONTEXT || it.highest_id > it.recorded_id);
-        noted.map(|(name, it)| Key::HighestId(name.clone()).with(&json!({"id": it.highest_id}))).collect()
+        let lost = self.contexts.iter().filter(|(_, it)| it.highest_id > it.recorded_id.max(self.skipped_id));
+        lost.map(|(name, it)| Key::HighestId(name.clone()).with(&json!({"id": it.highest_id}))).collect()
     }
 
     pub(crate) fn revision(&self) -> u64 {

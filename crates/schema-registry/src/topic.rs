@@ -38,7 +38,9 @@ struct Progress {
 #[derive(Debug, Default)]
 struct Contents {
     state: State,
-    /// The state of a topic that has disappeared, until there is one again. A broker may be wrong about that.
+    /// Whether the topic was there at the last look.
+    exists: bool,
+    /// The state before the topic has lost records, or has disappeared. Records in other topics still have its ids.
     former: Option<State>,
     /// The latest transactions of any instance that were committed.
     commits: VecDeque<Producer>,
@@ -83,9 +85,13 @@ impl Topic {
         Ref::map(self.contents.borrow(), |contents| &contents.state)
     }
 
-    /// What was known when the topic disappeared, if it has.
+    /// What was known before the topic lost records, if it has.
     pub(crate) fn former_state(&self) -> Option<Ref<'_, State>> {
         Ref::filter_map(self.contents.borrow(), |contents| contents.former.as_ref()).ok()
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.contents.borrow().exists
     }
 
     pub(crate) fn cluster_id(&self) -> Option<String> {

@@ -31,15 +31,15 @@ struct NextId {
     id: i32,
 }
 
-/// Passes over ids that a lost part of the topic may have given out.
+/// Passes over ids that a lost part of the topic may have given out, in all contexts.
 pub(super) fn skip_ids(state: &State, request: &ApiRequest) -> Decided {
     let NextId { id } = request.body()?;
-    let highest = state.highest_id(&request.context).max(state.has_forgotten_ids().into());
+    let highest = state.highest_id(&request.context);
     if id <= highest {
         return Err(
             Code::NotPermitted.because(format!("The ids up to {highest} are used, so the next one must be higher."))
         );
     }
-    let record = Key::HighestId(request.context.clone()).with(&json!({"id": id - 1}));
+    let record = Key::NextId.with(&json!({"id": id, "log_start_offset": state.log_start_offset()}));
     Ok(Decision::changing(json!({"id": id}), Right::Cluster, vec![record]))
 }

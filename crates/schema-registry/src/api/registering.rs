@@ -80,7 +80,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         Some(entry) => entry.version.id,
         None if state.has_forgotten_ids() => {
             return Err(Code::NotPermitted.because(
-                "The registry's topic has lost its records, so it is unknown which ids are in use. \
+                "The registry's topic has lost records, so it is unknown which ids are in use. \
                  Choose the next one with PUT /dohle/next-id.",
             ));
         }

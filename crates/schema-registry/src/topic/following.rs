@@ -93,6 +93,7 @@ impl Topic {
                 let former = self.contents.take().state;
                 self.contents.replace(Contents { state, former: Some(former), ..Contents::default() });
             }
+            self.contents.borrow_mut().exists = false;
             self.publish(0);
             return Ok(());
         };
@@ -105,7 +106,8 @@ impl Topic {
             self.publish(cursor.offset);
             let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
             backoff.reset();
-            if cursor.is_stale() {
+            let start = only(reader.start_offsets(&[0]).await)?;
+            if cursor.is_stale() || start != self.state().log_start_offset() {
                 *cursor = self.load(&mut reader).await?;
                 continue;
             }
@@ -129,16 +131,21 @@ impl Topic {
     async fn load(&self, reader: &mut TopicReader) -> Result<Cursor, ClientError> {
         let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None, read_at_ms: 0 };
         let end = only(reader.end_offsets(&[0], IsolationLevel::ReadCommitted).await)?;
-        let mut contents = Contents { state: self.state().successor(cursor.offset), ..Contents::default() };
+        let mut contents =
+            Contents { state: self.state().successor(cursor.offset), exists: true, ..Contents::default() };
         while cursor.offset < end {
             let batches = fetch(reader, cursor.offset, IDLE_WAIT).await?;
             batches.iter().try_for_each(|batch| contents.take(batch, &mut cursor))?;
         }
-        if end < self.state().end_offset() {
+        let has_lost_start = contents.state.log_start_offset() > self.state().log_start_offset();
+        let has_lost_end = end < self.state().end_offset();
+        if has_lost_end {
             tracing::error!(topic = self.name, end, "the topic of the schema registry has lost its latest records");
         }
         tracing::info!(topic = self.name, end, "the schema registry has read its topic");
         Troubles::of(&self.state()).report_new(&contents.state);
+        let before = self.contents.take();
+        contents.former = if has_lost_start || has_lost_end { Some(before.state) } else { before.former };
         self.contents.replace(contents);
         self.reloads.notify_one();
         Ok(Cursor { read_at_ms: LiveClock.now_ms(), ..cursor })
@@ -180,9 +187,7 @@ impl Troubles {
             );
         }
         if state.has_forgotten_ids() && !self.has_forgotten_ids {
-            tracing::error!(
-                "the topic of the schema registry has lost its records; new ids wait for PUT /dohle/next-id"
-            );
+            tracing::error!("the topic of the schema registry has lost records; new ids wait for PUT /dohle/next-id");
         }
         let count = state.ambiguous_ids().len();
         if count > self.ambiguous_id_count {

@@ -66,11 +66,14 @@ fn operator_skips_ids() {
 }
 
 #[test]
-fn topic_that_has_lost_all_records_gives_out_no_id_until_an_operator_chooses() {
+fn topic_that_has_lost_records_gives_out_no_id_until_an_operator_chooses() {
     let mut registry = Registry { state: State::default().successor(9), ..Registry::default() };
+    registry.send("PUT /mode/old", &json!({"mode": "IMPORT"})).unwrap();
+    registry.send("POST /subjects/old/versions", &json!({"id": 1, "schema": "\"long\""})).unwrap();
     assert_eq!(registry.register("a", "\"int\""), Err(42205));
     registry.send("PUT /dohle/next-id", &json!({"id": 1000})).unwrap();
     assert_eq!(registry.register("a", "\"int\""), Ok((1000, 1)));
+    assert_eq!(registry.register(":.staging:a", "\"int\""), Ok((1000, 1)));
 }
 
 #[test]
@@ -78,7 +81,6 @@ fn any_change_writes_down_the_ids_that_the_topic_has_lost() {
     let mut before = Registry::default();
     before.register(":.staging:a", "\"int\"").unwrap();
     let mut registry = Registry { state: before.state.successor(0), ..Registry::default() };
-    assert!(registry.state.has_unrecorded_ids());
     registry.send("PUT /config", &json!({"compatibility": "NONE"})).unwrap();
     registry.compact();
     assert_eq!(registry.register(":.staging:a", "\"long\""), Ok((2, 1)));

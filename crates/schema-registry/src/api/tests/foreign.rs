@@ -105,3 +105,12 @@ fn id_with_two_schemas_is_named() {
     registry.append_foreign(&FIRST.replace("\"a\"", "\"b\""), value(1, 8, "\"long\""));
     assert_eq!(registry.call("GET /dohle/status").unwrap()["ambiguous_ids"], json!([{"context": ".", "id": 8}]));
 }
+
+#[test]
+fn emptied_topic_of_another_registry_is_not_written_unasked() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 8, "\"int\""));
+    assert!(!registry.state.successor(0).successor(0).is_own());
+    registry.call("POST /dohle/take-over").unwrap();
+    assert!(registry.state.successor(0).is_own());
+}
