@@ -23,7 +23,7 @@ const VARIABLE: &str = "DOHLE_LOG";
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
-const CRATES: [&str; 23] = [
+const CRATES: [&str; 25] = [
     "dohle",
     "dohle_broker",
     "dohle_bucket",
@@ -31,6 +31,7 @@ const CRATES: [&str; 23] = [
     "dohle_controller",
     "dohle_coordinator_runtime",
     "dohle_group_coordinator",
+    "dohle_http",
     "dohle_kerberos",
     "dohle_log",
     "dohle_mirroring",
@@ -39,6 +40,7 @@ const CRATES: [&str; 23] = [
     "dohle_quorum",
     "dohle_quorum_rocksdb",
     "dohle_replication",
+    "dohle_schema_registry",
     "dohle_seams",
     "dohle_share_coordinator",
     "dohle_storage",

@@ -31,6 +31,8 @@ fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>]
             Ok(again) => assert_eq!(print(&again), printed),
             // A printed text can be longer than its source.
             Err(SchemaError::TooLarge { .. }) => {}
+            // A file of Protobuf may have only comments. The registry refuses it for this error.
+            Err(_) if printed.is_empty() => {}
             Err(error) => panic!("{error} in the printed text {printed}"),
         }
     }

@@ -317,9 +317,11 @@ mod tests {
         use RebalanceReason::{Joined, Left};
         assert_eq!(found(&[(Joined, "a"), (Left, "a"), (Joined, "b"), (Left, "b")]), [""; 0]);
         assert_eq!(
-            found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]),
+            found(&[(Left, "billing-a"), (Joined, "billing-b"), (Left, "billing-b"), (Joined, "billing-c")]),
             ["g: member billing on 10.0.0.7 has left and come back 2 times in the last hour"]
         );
         assert_eq!(found(&[(Left, "a"), (Joined, "a")]).len(), 1);
+        // Only the ids of classic members begin with the client id. These are short-lived workers.
+        assert_eq!(found(&[(Left, "a"), (Joined, "b"), (Left, "b"), (Joined, "c")]), [""; 0]);
     }
 }

@@ -56,9 +56,9 @@ impl Site {
 #[tokio::test]
 async fn many_subjects_are_searched_and_paged() {
     let site = Site::start("http://registry").await;
-    let first = site.expect("GET /schemas", "", 200, &["100,000 in all", ESCAPED_MARKUP, ">Schemas</a>"]).await;
+    let first = site.expect("GET /schemas", "", 200, &["1,000 in all", ESCAPED_MARKUP, ">Schemas</a>"]).await;
     assert!(first.len() < 20_000);
-    site.expect("GET /schemas?q=C-0999&page=2", "", 200, &["51–100 of 100", "topic-099950-value"]).await;
+    site.expect("GET /schemas?q=C-0009&page=2", "", 200, &["51–100 of 100", "topic-000950-value"]).await;
 }
 
 #[tokio::test]

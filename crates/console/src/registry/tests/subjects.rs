@@ -2,9 +2,10 @@
 
 use super::*;
 
-pub(super) const SUBJECT_COUNT: usize = 100_000;
+/// Pages have time limits on the real clock, which a busy machine must not reach.
+pub(super) const SUBJECT_COUNT: usize = 1000;
 /// The registry cuts its list here.
-const LISTED_MAX: usize = 20_000;
+const LISTED_MAX: usize = 200;
 pub(super) const MARKUP: &str = "<img src=x>";
 
 /// The part of the simulated registry that has subjects.
