@@ -28,11 +28,11 @@ fn check_model(schema_type: SchemaType, text: &str, references: &[Reference<'_>]
     for print in [dohle_schemas::Schema::canonical_text, dohle_schemas::Schema::normalized_text] {
         let printed = print(&schema);
         match parse(&printed) {
+            // A file of Protobuf may declare nothing. The registry refuses that.
+            _ if printed.is_empty() => {}
             Ok(again) => assert_eq!(print(&again), printed),
             // A printed text can be longer than its source.
             Err(SchemaError::TooLarge { .. }) => {}
-            // A file of Protobuf may have only comments. The registry refuses it for this error.
-            Err(_) if printed.is_empty() => {}
             Err(error) => panic!("{error} in the printed text {printed}"),
         }
     }

@@ -112,6 +112,9 @@ impl Candidate {
                 return Err(missing_reference(&target, reference.version));
             }
         }
+        if self.content.text.is_empty() {
+            return Err(Code::InvalidSchema.because("Empty schema: it declares nothing."));
+        }
         let dependencies = Dependencies::of(state, subject, &self.content)?;
         dependencies.parse(&self.content.type_name, &self.original_text, Strictness::New)?;
         // It is of no use to store a text that later requests cannot read, such as one that has grown too large.

@@ -93,6 +93,7 @@ fn errors_have_confluents_codes() {
         ("POST /subjects/a/versions", json!({"schema": "{"}), 42201),
         ("POST /subjects/a/versions", json!({}), 42201),
         ("POST /subjects/a/versions", json!({"schema": "{}", "schemaType": "XML"}), 42201),
+        ("POST /subjects/b/versions", json!({"schema": "// nothing", "schemaType": "PROTOBUF"}), 42201),
         ("GET /subjects/a/versions/0", json!(null), 42202),
         ("PUT /config", json!({"compatibility": "SIDEWAYS"}), 42203),
         ("PUT /mode", json!({"mode": "FORWARD"}), 42204),
