@@ -58,7 +58,6 @@ const ALLOWED: [(&str, &[&str]); 45] = [
     ("certificates", &["seams", "tls"]),
     ("schemas", &[]),
     ("record-formats", &["protocol", "schemas"]),
-    ("schema-registry", &["client", "http", "model", "protocol", "schemas", "seams", "security", "tls"]),
     ("telemetry", &["config", "http", "model", "network", "protocol", "record-formats", "seams"]),
     ("broker", &BELOW_BROKER),
     // Kafka's tools reach brokers as any client does, with its ways to encrypt and to log in.
@@ -69,6 +68,7 @@ const ALLOWED: [(&str, &[&str]); 45] = [
             "tls",
         ],
     ),
+    ("schema-registry", &["client", "http", "model", "protocol", "schemas", "seams", "security", "tls"]),
     // An ordinary client, also within a node: it can reach nothing of a broker except through requests.
     (
         "console",

@@ -358,7 +358,7 @@ fn invalid(context: &RequestContext<'_>, error: ValidationError, partition: &Par
     if !matches!(error.code, ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::CorruptMessage) {
         partition.traffic().add(TopicCount::FailedProduceRequests, 1);
     }
-    context.broker.refusals.add(context, partition.topic_partition(), &error);
+    context.broker.refusals.add(&context.client(), partition.topic_partition(), &error);
     let refused = PartitionOutcome {
         record_errors: error.record_errors,
         ..PartitionOutcome::failed(error.code.code(), error.is_told.then_some(error.message))

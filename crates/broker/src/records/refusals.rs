@@ -8,8 +8,7 @@ use dohle_network::{Occurrences, RecentEvents, shortened};
 use dohle_protocol::RefusalCause;
 use dohle_protocol::validation::ValidationError;
 use dohle_seams::LogRateLimiter;
-
-use crate::request::context::RequestContext;
+use dohle_security::ClientIdentity;
 
 /// The batches of one client for one topic that have broken the same rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,8 +29,7 @@ pub(crate) struct Refusals {
 
 impl Refusals {
     #[cold]
-    pub(crate) fn add(&self, context: &RequestContext<'_>, topic_partition: &TopicPartition, error: &ValidationError) {
-        let client = context.client();
+    pub(crate) fn add(&self, client: &ClientIdentity, topic_partition: &TopicPartition, error: &ValidationError) {
         let (address, client_id) = (client.address, shortened(client.client_id.as_deref().unwrap_or_default()));
         let (cause, reason) = (error.cause, &error.message);
         self.lines.line(|held_back| {
