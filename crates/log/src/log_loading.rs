@@ -302,8 +302,7 @@ impl LogLoader<'_> {
             }
             // A flush includes the indexes of sealed segments, but not those of the active one. If the recovery point
             // is inside the next segment, and not just at its base, the flush took place after this segment was sealed.
-            let trusted =
-                self.options.clean_shutdown || next_base.is_some_and(|next| next < self.options.recovery_point);
+            let trusted = self.options.clean_shutdown || next_base.is_some_and(|next| next < self.recovery_point());
             let opened = if trusted { self.open_trusted(base, next_base)? } else { None };
             if let Some(segment) = opened.filter(|it| !self.contradicts_checkpoint(it, next_base.is_none())) {
                 segments.push(Arc::new(segment));

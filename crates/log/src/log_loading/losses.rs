@@ -26,7 +26,13 @@ impl LogLoader<'_> {
     /// The offset below which damage is not taken for the end of the log. A power loss may have taken the evidence of a
     /// known hole, which must not cost the records behind it.
     pub(super) fn durable_end(&self) -> Offset {
-        self.options.recovery_point.max(self.listed_end()).max(self.known_holes_end)
+        self.recovery_point().max(self.known_holes_end)
+    }
+
+    /// The end of the last flush that is known. The checkpoint of the recovery points may be a minute old, in which a
+    /// busy log has synced many segments.
+    pub(super) fn recovery_point(&self) -> Offset {
+        self.options.recovery_point.max(self.listed_end())
     }
 
     fn listed_end(&self) -> Offset {

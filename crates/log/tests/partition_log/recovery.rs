@@ -259,6 +259,23 @@ fn recovery_reads_only_what_was_written_since_the_recovery_point() {
 }
 
 #[test]
+fn recovery_skips_the_segments_that_were_synced_since_the_last_checkpoint() {
+    let disk = disk(1);
+    let mut log = open(&disk);
+    fill(&mut log, 240);
+    flush(&mut log);
+    fill(&mut log, 12);
+    drop(log);
+    // A recovery that read these segments would report their damage.
+    for base in (0..720 - 36).step_by(36) {
+        disk.flip_bit(&path(&format!("{base:020}.log")), 100);
+    }
+    let log = PartitionLog::open(OpenOptions { has_current_segments: true, ..options(&disk, config()) }).unwrap();
+    assert_eq!((log.reader().log_start_offset(), log.reader().log_end_offset()), (Offset(0), Offset(756)));
+    assert!(log.reader().damage().is_empty());
+}
+
+#[test]
 fn index_of_a_segment_sealed_after_the_last_flush_is_not_trusted() {
     for seed in 0..100 {
         let disk = disk(seed);
