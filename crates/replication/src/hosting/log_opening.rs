@@ -310,6 +310,7 @@ impl ReplicaManager {
             StartError::Log { topic_partition: topic_partition.clone(), source }
         })?;
         let has_unsynced_segments = log.has_unsynced_segments();
+        let lacks_flush = log.may_need_flushes() && log.recovery_point() < log.reader().log_end_offset();
         let partition = Partition::new(
             topic_partition.clone(),
             Arc::clone(config),
@@ -320,8 +321,12 @@ impl ReplicaManager {
             Arc::clone(environment),
         );
         partition.check_last_epoch();
-        // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
-        if has_unsynced_segments {
+        if lacks_flush {
+            // A killed process leaves records in the page cache, which would now count as replicated. A failure has
+            // been reported, and has taken the directory offline.
+            let _ = partition.flush_log();
+        } else if has_unsynced_segments {
+            // A quiet log may not roll for days. Until its segments are synced, nothing would prove their loss.
             partition.flush_in_background();
         }
         Ok(partition)
