@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use dohle_config::TopicConfig;
-use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicPartition};
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_seams::OpenMode;
@@ -212,6 +212,12 @@ impl PartitionLog {
     #[must_use]
     pub fn producers(&self) -> Vec<ProducerState> {
         self.producers.list()
+    }
+
+    /// Returns the epoch of a producer's last batch or marker, or `None` if the log has no state for it.
+    #[must_use]
+    pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
+        self.producers.epoch_of(producer_id)
     }
 
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns

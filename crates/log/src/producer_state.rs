@@ -397,6 +397,10 @@ impl ProducerStates {
         self.producers.retain(|_, entry| entry.transaction_start.is_some() || entry.idle_rounds < rounds);
     }
 
+    pub(crate) fn epoch_of(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
+        self.producers.get(&producer_id).map(|entry| entry.epoch)
+    }
+
     pub(crate) fn contains(&self, producer_id: ProducerId) -> bool {
         self.producers.contains_key(&producer_id)
     }

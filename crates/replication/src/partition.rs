@@ -26,7 +26,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dohle_config::TopicConfig;
 use dohle_log::{LogReader, LogSlice, PartitionLog, ProducerState, ReadError, Waiting};
-use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
@@ -650,6 +650,16 @@ impl Partition {
     /// See [`PartitionLog::begin_verification`]. Blocks.
     pub fn begin_verification(&self, header: &BatchHeader, has_own_epoch: bool) -> Option<TransactionCheck> {
         self.lock_log().begin_verification(header, has_own_epoch, self.environment.clock.now_ms())
+    }
+
+    /// See [`PartitionLog::producer_epoch`]. Fails while the log is in use; [`Self::producer_epoch`] then waits.
+    pub fn try_producer_epoch(&self, producer_id: ProducerId) -> Result<Option<ProducerEpoch>, LogInUse> {
+        Ok(LockedLog::new(self, self.log.try_lock().ok_or(LogInUse)?).producer_epoch(producer_id))
+    }
+
+    /// See [`PartitionLog::producer_epoch`]. Blocks.
+    pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
+        self.lock_log().producer_epoch(producer_id)
     }
 
     /// Every record before this offset is known to be on disk.

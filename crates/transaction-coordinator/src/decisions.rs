@@ -15,6 +15,9 @@ pub(crate) enum Operation {
     AddPartitions { producer: ProducerIdAndEpoch, partitions: Partitions, client_version: i16 },
     /// EndTxn.
     EndTxn { producer: ProducerIdAndEpoch, is_commit: bool, client_version: i16, new_producer_id: Option<i64> },
+    /// The logs of these partitions have the producer in this epoch. If that is beyond the coordinator's, its id is
+    /// given up. Otherwise the operation fails, and changes nothing.
+    CompareEpoch { logged: ProducerIdAndEpoch, partitions: Partitions },
 }
 
 /// The successful reply to an [`Operation`].
@@ -86,6 +89,16 @@ impl Operation {
                     end(known, *producer, *is_commit, *client_version, *new_producer_id, now_ms)
                 }
                 Some(_) => end_with_same_epoch(known, *producer, *is_commit, now_ms),
+            },
+            Self::CompareEpoch { logged, partitions } => match known {
+                Some(known) if known.producer.id == logged.id && known.producer.epoch < logged.epoch => {
+                    if known.state.is_ending() {
+                        Decision::AwaitCompletion
+                    } else {
+                        Decision::changed(known.exhausted(partitions, now_ms).fenced(feature_level, now_ms))
+                    }
+                }
+                _ => Decision::Fail(ErrorCode::ProducerFenced),
             },
         }
     }

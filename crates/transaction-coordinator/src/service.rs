@@ -227,11 +227,50 @@ impl TransactionCoordinator {
         self.operate(transactional_id, None, add).await.map(drop)
     }
 
-    /// Returns those of `partitions` that do not belong to the producer's open transaction.
+    /// Answers the leader of `partitions`, which has the first batch of a transaction for them. Adds them, or with
+    /// `verify_only` returns those that do not belong to the transaction.
+    ///
+    /// `logged_epoch` is the producer's highest epoch in their logs, or -1. If it is beyond the coordinator's, a power
+    /// cut has taken the end of the coordinator's log, and the partitions would refuse each new instance of the
+    /// producer. So this one is fenced, and the next one gets a new producer id.
     ///
     /// # Errors
     /// The error code for all partitions.
-    pub async fn missing_partitions(
+    pub async fn confirm_partitions(
+        &self,
+        transactional_id: &str,
+        producer: ProducerIdAndEpoch,
+        logged_epoch: i16,
+        partitions: &Partitions,
+        verify_only: bool,
+    ) -> Result<Partitions, ErrorCode> {
+        let missing = if verify_only {
+            self.missing_partitions(transactional_id, producer, partitions.clone()).await
+        } else {
+            self.add_partitions(transactional_id, producer, partitions, true).await.map(|()| Partitions::new())
+        };
+        let is_refused = logged_epoch > producer.epoch || missing == Err(ErrorCode::ProducerFenced);
+        if !is_refused {
+            return missing;
+        }
+        let logged = ProducerIdAndEpoch { epoch: logged_epoch, ..producer };
+        let compare = |_| Operation::CompareEpoch { logged, partitions: partitions.clone() };
+        if self.operate(transactional_id, None, compare).await.is_err() {
+            // The producer is an ordinary zombie, or its next batch repeats the comparison.
+            return missing;
+        }
+        tracing::warn!(
+            transactional_id,
+            producer_id = producer.id,
+            logged_epoch,
+            "a partition has a later epoch than the coordinator, whose log has lost its end; \
+             the producer is fenced, and its next instance gets a new producer id"
+        );
+        Err(ErrorCode::ProducerFenced)
+    }
+
+    /// Returns those of `partitions` that do not belong to the producer's open transaction.
+    async fn missing_partitions(
         &self,
         transactional_id: &str,
         producer: ProducerIdAndEpoch,

@@ -198,6 +198,13 @@ impl TransactionMetadata {
         Self { producer: self.producer.next(), last_epoch: -1, ..self.decided(false, 0, -1, now_ms) }
     }
 
+    /// Skips to the last epoch, with an open transaction that includes `partitions`. A coordinator that has lost epochs
+    /// cannot know how many, but every partition accepts the abort in the reserved one, and a new id follows it.
+    pub(crate) fn exhausted(&self, partitions: &Partitions, now_ms: i64) -> Self {
+        let producer = ProducerIdAndEpoch { epoch: i16::MAX - 1, ..self.producer };
+        Self { producer, ..self.with_partitions(partitions, self.client_version, now_ms) }
+    }
+
     /// Replaces a producer id whose reserved epoch has ended the last transaction.
     pub(crate) fn with_new_id(&self, id: i64, now_ms: i64) -> Self {
         Self { producer: ProducerIdAndEpoch { id, epoch: 0 }, ..self.step(self.state, now_ms) }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dohle_config::ServerConfig;
-use dohle_model::{BrokerId, PartitionIndex, TopicName, TopicPartition};
+use dohle_model::{BrokerId, PartitionIndex, ProducerEpoch, ProducerId, TopicName, TopicPartition};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
 use dohle_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResult;
@@ -94,12 +94,18 @@ impl TransactionVerifier {
         &self,
         transactional_id: &str,
         producer: ProducerIdAndEpoch,
-        partitions: &[TopicPartition],
+        asked: &[&Arc<Partition>],
         client: ClientKind,
     ) -> Vec<ErrorCode> {
+        let mut logged_epoch = -1;
+        for partition in asked {
+            logged_epoch = logged_epoch.max(epoch_in(partition, ProducerId(producer.id)).await.map_or(-1, |it| it.0));
+        }
+        let verify_only = client != ClientKind::WritesOnly;
+        let partitions: Vec<&TopicPartition> = asked.iter().map(|partition| partition.topic_partition()).collect();
         let all = |error: ErrorCode| vec![for_client(error, client); partitions.len()];
         let mut by_topic = Partitions::new();
-        for TopicPartition { topic, partition } in partitions {
+        for TopicPartition { topic, partition } in &partitions {
             by_topic.entry(topic.clone()).or_default().insert(partition.0);
         }
         let coordinators = &self.local;
@@ -109,26 +115,33 @@ impl TransactionVerifier {
         let Some(leader) = leader else { return all(ErrorCode::CoordinatorNotAvailable) };
         drop(image);
         if leader != self.node_id {
+            let topics = by_topic.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
+                name: name.as_str().to_owned(),
+                partitions: partitions.into_iter().collect(),
+            });
+            let transaction = AddPartitionsToTxnTransaction {
+                transactional_id: transactional_id.to_owned(),
+                producer_id: producer.id,
+                producer_epoch: producer.epoch,
+                verify_only,
+                topics: topics.collect(),
+                logged_epoch,
+            };
             let answer = tokio::select! {
-                answer = self.ask_remote(leader, transactional_id, producer, by_topic, client) => answer,
+                answer = self.ask_remote(leader, transaction) => answer,
                 () = self.metadata.wait_for_fencing(leader) => Err(ErrorCode::CoordinatorNotAvailable),
             };
             return match answer {
                 Ok(errors) => {
                     let error_of =
                         |it: &TopicPartition| errors.get(it).copied().unwrap_or(ErrorCode::CoordinatorNotAvailable);
-                    partitions.iter().map(|partition| for_client(error_of(partition), client)).collect()
+                    partitions.into_iter().map(|partition| for_client(error_of(partition), client)).collect()
                 }
                 Err(error) => all(error),
             };
         }
-        let missing = match client {
-            ClientKind::WritesOnly => coordinators
-                .add_partitions(transactional_id, producer, &by_topic, true)
-                .await
-                .map(|()| Partitions::new()),
-            _ => coordinators.missing_partitions(transactional_id, producer, by_topic).await,
-        };
+        let missing =
+            coordinators.confirm_partitions(transactional_id, producer, logged_epoch, &by_topic, verify_only).await;
         let missing = match missing {
             Ok(missing) => missing,
             Err(error) => return all(error),
@@ -136,28 +149,14 @@ impl TransactionVerifier {
         let is_missing =
             |it: &TopicPartition| missing.get(&it.topic).is_some_and(|topic| topic.contains(&it.partition.0));
         let error_of = |it| if is_missing(it) { ErrorCode::TransactionAbortable } else { ErrorCode::None };
-        partitions.iter().map(|partition| for_client(error_of(partition), client)).collect()
+        partitions.into_iter().map(|partition| for_client(error_of(partition), client)).collect()
     }
 
     async fn ask_remote(
         &self,
         coordinator: BrokerId,
-        transactional_id: &str,
-        producer: ProducerIdAndEpoch,
-        partitions: Partitions,
-        client: ClientKind,
+        transaction: AddPartitionsToTxnTransaction,
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, ErrorCode> {
-        let topics = partitions.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic {
-            name: name.as_str().to_owned(),
-            partitions: partitions.into_iter().collect(),
-        });
-        let transaction = AddPartitionsToTxnTransaction {
-            transactional_id: transactional_id.to_owned(),
-            producer_id: producer.id,
-            producer_epoch: producer.epoch,
-            verify_only: client != ClientKind::WritesOnly,
-            topics: topics.collect(),
-        };
         let result =
             self.remote.call(coordinator, transaction).await.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         let errors = result.topic_results.into_iter().flat_map(|topic| {
@@ -170,6 +169,16 @@ impl TransactionVerifier {
         });
         Ok(errors.collect())
     }
+}
+
+/// The epoch that the log of `partition` has for a producer.
+async fn epoch_in(partition: &Arc<Partition>, producer_id: ProducerId) -> Option<ProducerEpoch> {
+    if let Ok(epoch) = partition.try_producer_epoch(producer_id) {
+        return epoch;
+    }
+    let (directory, partition) = (Arc::clone(partition.directory()), Arc::clone(partition));
+    let epoch = directory.pools().reads.run(move || partition.producer_epoch(producer_id));
+    directory.unless_failed(epoch).await.flatten()
 }
 
 /// Sends transactions with `send`, and returns their results in order. A result without topics means no answer.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use dohle_model::TopicPartition;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::transactions::TransactionCheck;
 use dohle_protocol::validation::ValidatedBatch;
@@ -73,7 +72,7 @@ impl TransactionalRequest {
         batches: &[(&Arc<Partition>, &ValidatedBatch)],
     ) -> Vec<ErrorCode> {
         let asked = batches.iter().filter(|(_, batch)| is_verification(batch.transaction));
-        let partitions: Vec<TopicPartition> = asked.map(|(partition, _)| partition.topic_partition().clone()).collect();
+        let partitions: Vec<_> = asked.map(|(partition, _)| *partition).collect();
         let answers = verifier.ask(&self.transactional_id, self.producer, &partitions, self.client).await;
         let mut answers = answers.into_iter();
         let mut error_of = |batch: &ValidatedBatch| {

@@ -81,8 +81,8 @@ pub(crate) async fn handle(
         transactional_id: request.v3_and_below_transactional_id,
         producer_id: request.v3_and_below_producer_id,
         producer_epoch: request.v3_and_below_producer_epoch,
-        verify_only: false,
         topics: request.v3_and_below_topics,
+        ..Default::default()
     };
     let mut results = add(context, transaction, Sender::Client).await.topic_results;
     for result in results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
@@ -102,8 +102,14 @@ async fn add(
     transaction: AddPartitionsToTxnTransaction,
     sender: Sender,
 ) -> AddPartitionsToTxnResult {
-    let AddPartitionsToTxnTransaction { transactional_id, producer_id, producer_epoch, verify_only, topics } =
-        transaction;
+    let AddPartitionsToTxnTransaction {
+        transactional_id,
+        producer_id,
+        producer_epoch,
+        verify_only,
+        topics,
+        logged_epoch,
+    } = transaction;
     let producer = ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch };
     let check = |topic: &AddPartitionsToTxnTopic, index: i32| {
         if sender == Sender::Client && TopicName::from(topic.name.as_str()).is_internal() {
@@ -125,11 +131,10 @@ async fn add(
     let coordinator = &context.broker.coordinators.transactions;
     let missing = if !all_valid {
         Ok(Partitions::new())
-    } else if verify_only {
-        coordinator.missing_partitions(&transactional_id, producer, partitions()).await
+    } else if sender == Sender::Broker {
+        coordinator.confirm_partitions(&transactional_id, producer, logged_epoch, &partitions(), verify_only).await
     } else {
-        let has_own_epoch = sender == Sender::Broker;
-        let added = coordinator.add_partitions(&transactional_id, producer, &partitions(), has_own_epoch).await;
+        let added = coordinator.add_partitions(&transactional_id, producer, &partitions(), false).await;
         added.map(|()| Partitions::new())
     };
     let error_of = |topic: &AddPartitionsToTxnTopic, index: i32| match (check(topic, index), &missing) {

@@ -1,6 +1,6 @@
 //! TxnOffsetCommit (API key 28): stores the offsets of a group in a producer's transaction.
 
-use dohle_model::{PartitionIndex, TopicId, TopicPartition};
+use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use dohle_protocol::messages::txn_offset_commit_response::{
@@ -109,8 +109,7 @@ async fn verify_transaction(
         // No coordinator vouches for the producer. Kafka can neither build nor compact a batch without a valid one.
         return if producer.id < 0 || producer.epoch < 0 { Err(ErrorCode::UnknownServerError) } else { Ok(check) };
     }
-    let asked = [TopicPartition { topic: CONSUMER_OFFSETS.into(), partition: index }];
-    let errors = broker.verifications.ask(&request.transactional_id, producer, &asked, client).await;
+    let errors = broker.verifications.ask(&request.transactional_id, producer, &[partition], client).await;
     match errors[0] {
         ErrorCode::None => Ok(check),
         ErrorCode::NotEnoughReplicas => Err(ErrorCode::CoordinatorNotAvailable),

@@ -63,8 +63,8 @@ fn transaction_gets_the_partitions_of_every_entry_of_a_topic() {
             transactional_id: "id".to_owned(),
             producer_id: producer.id,
             producer_epoch: producer.epoch,
-            verify_only: false,
             topics: vec![topic(0), topic(1)],
+            ..Default::default()
         };
         let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
         let _: AddPartitionsToTxnResponse = client.call(ApiKey::AddPartitionsToTxn, 5, &request).await.unwrap();
