@@ -5,7 +5,6 @@ mod compatibility;
 mod deleting;
 mod modes;
 mod operations;
-mod parsing;
 mod reading;
 mod registering;
 mod request;

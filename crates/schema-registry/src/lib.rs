@@ -8,13 +8,14 @@
 //! | `settings`, `server` | what the operator has asked for; the socket and the thread |
 //! | `service`, `access` | the steps of a request; logins and rights |
 //! | `api` | pure: (state, request) -> (answer, records) |
-//! | `state`, `records`, `content`, `subject` | pure: what the topic says, and how it says it |
+//! | `state`, `records`, `content`, `subject`, `parsing` | pure: what the topic says, and how it says it |
 //! | `topic` | follows the topic, and appends to it in transactions |
 
 mod access;
 mod api;
 mod content;
 mod error;
+mod parsing;
 mod records;
 mod server;
 mod service;

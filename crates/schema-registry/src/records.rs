@@ -28,6 +28,8 @@ pub(crate) enum Key {
     NextId,
     /// Its value has the offset before which an operator has accepted the records of other registries.
     TakeOver,
+    /// The guard topic was created for this topic, and not for an earlier one of its name.
+    Guard,
     /// Follows each commit, because Karapace is not ready while the topic ends in a marker.
     End,
     /// Anything else of another registry. It stays in the topic.
@@ -59,6 +61,7 @@ impl Key {
             ("NOOP", Some("highest-id")) => Self::HighestId(members.context?),
             ("NOOP", Some("next-id")) => Self::NextId,
             ("NOOP", Some("take-over")) => Self::TakeOver,
+            ("NOOP", Some("guard")) => Self::Guard,
             ("NOOP", Some("end")) => Self::End,
             _ => Self::Other,
         };
@@ -81,6 +84,7 @@ impl Key {
             }
             Self::NextId => ("NOOP", String::new(), 0, Some(r#""next-id""#.to_owned())),
             Self::TakeOver => ("NOOP", String::new(), 0, Some(r#""take-over""#.to_owned())),
+            Self::Guard => ("NOOP", String::new(), 0, Some(r#""guard""#.to_owned())),
             Self::End => ("NOOP", String::new(), 0, Some(r#""end""#.to_owned())),
             Self::Other => ("NOOP", String::new(), 0, None),
         };
@@ -175,6 +179,7 @@ mod tests {
             (Key::HighestId(".".into()), r#"{"keytype":"NOOP","magic":0,"dohle":"highest-id","context":"."}"#),
             (Key::NextId, r#"{"keytype":"NOOP","magic":0,"dohle":"next-id"}"#),
             (Key::TakeOver, r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#),
+            (Key::Guard, r#"{"keytype":"NOOP","magic":0,"dohle":"guard"}"#),
             (Key::End, r#"{"keytype":"NOOP","magic":0,"dohle":"end"}"#),
         ] {
             assert_eq!(key.encode(), text);

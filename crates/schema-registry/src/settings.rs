@@ -6,6 +6,8 @@ use dohle_http::server::{KEY_STORE, ListenerAddress, server_tls};
 use dohle_model::TopicName;
 use dohle_tls::ServerTls;
 
+use crate::topic::guard_name;
+
 /// The address of a registry without `registry.listener`. The port is Confluent's.
 pub const DEFAULT_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8081);
 const DEFAULT_TOPIC: &str = "_schemas";
@@ -61,7 +63,9 @@ impl Settings {
         let listener = text("listener").map(|value| ListenerAddress::parse(&value, DEFAULT_LISTENER));
         let listener = listener.transpose().map_err(|reason| invalid("listener", reason))?;
         let topic = text("topic").unwrap_or_else(|| DEFAULT_TOPIC.to_owned());
-        TopicName::from(topic.as_str()).validate().map_err(|error| invalid("topic", error))?;
+        for name in [&topic, &guard_name(&topic)] {
+            TopicName::from(name.as_str()).validate().map_err(|error| invalid("topic", error))?;
+        }
         let replication_factor = match text("topic.replication.factor").map(|value| value.parse()) {
             None => DEFAULT_REPLICATION_FACTOR,
             Some(Ok(count @ 1..)) => count,

@@ -1,4 +1,4 @@
-//! What the records of the topic say. Only [`State::apply`] changes it.
+//! What the records of the topic say. Only [`State::apply`] changes its schemas and settings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::content::{Content, StoredSchema};
+use crate::parsing::normalized_text;
 use crate::records::{Key, Record, SchemaValue};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
@@ -76,12 +77,16 @@ pub(crate) struct State {
     /// The records that were unreadable, or invalid at their offset.
     skipped_records: u64,
     first_skipped_offset: Option<i64>,
-    /// The ids, with their contexts, that records have given to different schemas.
+    /// The ids, with their contexts, that this instance has seen with different schemas.
     ambiguous_ids: BTreeSet<(String, i32)>,
     /// Compaction leaves it at zero, so any other value means that records are lost.
     log_start_offset: i64,
     /// The log start offset at which an operator has last chosen the next id.
     accepted_start_offset: i64,
+    /// Whether the guard topic existed before the records were read.
+    has_guard: bool,
+    /// Whether the topic has the note for the guard topic, or an operator has chosen the next id in its place.
+    matches_guard: bool,
     /// No context gives out an id up to this one.
     skipped_id: i32,
     /// Whether the topic was another registry's before it lost its records, and has had none of ours since.
@@ -97,7 +102,49 @@ impl State {
             |name: &str| (name.to_owned(), Context { highest_id: self.highest_id(name), ..Context::default() });
         let contexts = self.contexts.keys().map(String::as_str).chain([DEFAULT_CONTEXT]).map(emptied).collect();
         let was_foreign = self.was_foreign || self.foreign_offset().is_some();
-        Self { contexts, log_start_offset, was_foreign, revision: self.revision + 1, ..Self::default() }
+        let ambiguous_ids = self.ambiguous_ids.clone();
+        Self { contexts, ambiguous_ids, log_start_offset, was_foreign, revision: self.revision + 1, ..Self::default() }
+    }
+
+    /// Notes whether the guard topic existed before the latest records were read.
+    pub(crate) fn set_guard(&mut self, exists: bool) {
+        self.has_guard = exists;
+    }
+
+    /// Notes the ids that mean another schema than they did in an earlier state.
+    pub(crate) fn compare_ids(&mut self, earlier: &Self) {
+        let entries = self.subjects.keys().flat_map(|subject| self.versions(subject));
+        let changed: Vec<_> = entries.filter_map(|entry| self.changed_id(earlier, entry)).collect();
+        self.ambiguous_ids.extend(changed);
+    }
+
+    /// The same for the id of one version.
+    pub(crate) fn compare_version(&mut self, earlier: &Self, subject: &Subject, number: i32) {
+        let changed = self.version(subject, number).and_then(|entry| self.changed_id(earlier, entry));
+        self.ambiguous_ids.extend(changed);
+    }
+
+    fn changed_id(&self, earlier: &Self, entry: Entry<'_>) -> Option<(String, i32)> {
+        let Version { id, schema, .. } = entry.version;
+        let has_changed = earlier.means_another(*id, self, entry.subject, &schema.content);
+        has_changed.then(|| (entry.subject.context().to_owned(), *id))
+    }
+
+    /// Whether an id means another schema here than `content`, which `subject` has in `state`. Registries print a
+    /// schema differently, so its layout does not count.
+    fn means_another(&self, id: i32, state: &Self, subject: &Subject, content: &Content) -> bool {
+        let Some(holder) = self.holders(subject.context(), id).next() else { return false };
+        let known = &holder.version.schema.content;
+        let named_targets = |content: &Content| -> BTreeSet<_> {
+            content.references.iter().map(|it| it.name.clone()).zip(targets(subject, content)).collect()
+        };
+        let says_the_same = || {
+            let text = normalized_text(self, holder.subject, known);
+            text.is_some() && text == normalized_text(state, subject, content)
+        };
+        known.type_name != content.type_name
+            || named_targets(known) != named_targets(content)
+            || (known.text != content.text && !says_the_same())
     }
 
     /// Takes in the next record of the topic.
@@ -186,7 +233,9 @@ impl State {
                 let next = i32::try_from(value["id"].as_i64()?).ok()?;
                 self.skipped_id = self.skipped_id.max(next.saturating_sub(1));
                 self.accepted_start_offset = value["log_start_offset"].as_i64()?;
+                self.matches_guard = true;
             }
+            Key::Guard => self.matches_guard = true,
             Key::TakeOver | Key::HighestId(_) | Key::End | Key::Other => {}
         }
         Some(())
@@ -197,21 +246,28 @@ impl State {
             Key::Schema(subject, number) => self.remove_version(&(subject, number)),
             Key::Config(scope) => drop(self.configs.remove(&scope)),
             Key::Mode(scope) => drop(self.modes.remove(&scope)),
-            Key::DeleteSubject(_) | Key::HighestId(_) | Key::NextId | Key::TakeOver | Key::End | Key::Other => {}
+            Key::DeleteSubject(_)
+            | Key::HighestId(_)
+            | Key::NextId
+            | Key::TakeOver
+            | Key::Guard
+            | Key::End
+            | Key::Other => {}
         }
     }
 
     fn put_version(&mut self, name: VersionName, value: SchemaValue, offset: i64) {
+        if self.means_another(value.id, self, &name.0, &value.content) {
+            self.ambiguous_ids.insert((name.0.context().to_owned(), value.id));
+        }
         self.remove_version(&name);
         let guid = value.guid();
         let SchemaValue { id, is_deleted, content, unknown } = value;
         let known = self.holders(name.0.context(), id).next().map(|entry| &entry.version.schema);
-        let is_ambiguous = known.is_some_and(|known| known.content.text != content.text);
         let schema = match known.filter(|known| known.content == content) {
             Some(known) => Rc::clone(known),
             None => Rc::new(StoredSchema { content, guid, lookup_digests: Default::default() }),
         };
-        self.ambiguous_ids.extend(is_ambiguous.then(|| (name.0.context().to_owned(), id)));
         for target in targets(&name.0, &schema.content) {
             self.referrers.entry(target).or_default().insert(name.clone());
         }
@@ -342,7 +398,7 @@ impl State {
 
     /// Whether ids may have been given out of which no trace is left.
     pub(crate) fn has_forgotten_ids(&self) -> bool {
-        self.log_start_offset > self.accepted_start_offset
+        self.log_start_offset > self.accepted_start_offset || (self.has_guard && !self.matches_guard)
     }
 
     /// Whether the registry may write without a request.

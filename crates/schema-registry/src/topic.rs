@@ -2,6 +2,7 @@
 
 mod creation;
 mod following;
+mod guard;
 mod transaction;
 
 use std::cell::{Cell, Ref, RefCell};
@@ -13,6 +14,7 @@ use dohle_protocol::ErrorCode;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, timeout};
 
+pub(crate) use self::guard::guard_name;
 pub(crate) use self::transaction::{Failure, Transaction};
 use crate::error::{ApiError, Code};
 use crate::state::State;
@@ -50,7 +52,7 @@ pub(crate) struct Topic {
     cluster: Cluster,
     name: String,
     replication_factor: i16,
-    /// Only the follower changes these two.
+    /// Only the follower changes these two, except that a writer notes the guard topic in the state.
     contents: RefCell<Contents>,
     progress: watch::Sender<Progress>,
     cluster_id: RefCell<Option<String>>,

@@ -4,11 +4,11 @@ use dohle_schemas::{Schema, SchemaType, Strictness};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::parsing::{Dependencies, missing_reference, parse_stored};
 use super::reading::Filter;
 use super::{ApiRequest, settings};
 use crate::content::{Content, Digest, Metadata, Reference, digest, or_default};
 use crate::error::{ApiError, Code};
+use crate::parsing::{Dependencies, missing_reference, parse_stored};
 use crate::state::{Entry, State};
 use crate::subject::Subject;
 

@@ -5,10 +5,10 @@ use dohle_schemas::{Effort, Incompatibility, Schema, TooComplex};
 use serde_json::json;
 
 use super::candidate::Candidate;
-use super::parsing::{Dependencies, parse_stored};
 use super::reading::{self, Filter};
 use super::{ApiRequest, Decided, settings};
 use crate::error::{ApiError, Code};
+use crate::parsing::{Dependencies, parse_stored};
 use crate::state::{Entry, State};
 use crate::subject::Subject;
 

@@ -6,9 +6,9 @@ use dohle_schemas::{Schema, SchemaType};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use super::parsing::parse_stored;
 use super::{ApiRequest, Decided};
 use crate::error::{ApiError, Code};
+use crate::parsing::parse_stored;
 use crate::state::{Entry, State, Version, Versions};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 

@@ -80,8 +80,9 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         Some(entry) => entry.version.id,
         None if state.has_forgotten_ids() => {
             return Err(Code::NotPermitted.because(
-                "The registry's topic has lost records, so it is unknown which ids are in use. \
-                 Choose the next one with PUT /dohle/next-id.",
+                "The registry's topic was deleted or has lost records, so it is unknown which ids are in use. \
+                 To continue, choose an id above all that were ever given out: \
+                 curl -X PUT REGISTRY_URL/dohle/next-id --json '{\"id\": 100000}'",
             ));
         }
         None => state.highest_id(subject.context()).checked_add(1).ok_or_else(|| used_up("ids of this context"))?,

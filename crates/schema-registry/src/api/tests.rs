@@ -2,6 +2,7 @@
 
 mod deleting;
 mod foreign;
+mod losses;
 mod registering;
 
 use std::collections::HashMap;

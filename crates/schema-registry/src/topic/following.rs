@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::transaction::HEADER;
 use super::{Contents, PATIENCE, Progress, Topic, only};
 use crate::error::ApiError;
-use crate::records::Record;
+use crate::records::{Key, Record};
 use crate::state::{Origin, State};
 
 /// How long a fetch waits for records, and how often the follower looks for a topic that does not exist.
@@ -83,6 +83,7 @@ impl Topic {
             let metadata = cluster.operation_within("metadata", PATIENCE).metadata(Some(&[])).await?;
             self.cluster_id.replace(metadata.cluster_id);
         }
+        let has_guard = self.has_visible_guard().await?;
         let Some(mut reader) = self.open(&cluster).await? else {
             if known.take().is_some_and(|cursor| cursor.last.is_some()) {
                 tracing::error!(
@@ -93,7 +94,10 @@ impl Topic {
                 let former = self.contents.take().state;
                 self.contents.replace(Contents { state, former: Some(former), ..Contents::default() });
             }
+            let before = Troubles::of(&self.state());
             self.contents.borrow_mut().exists = false;
+            self.contents.borrow_mut().state.set_guard(has_guard);
+            before.report_new(&self.state());
             self.publish(0);
             return Ok(());
         };
@@ -129,6 +133,7 @@ impl Topic {
 
     /// Reads the whole topic. The former state serves until then.
     async fn load(&self, reader: &mut TopicReader) -> Result<Cursor, ClientError> {
+        let has_guard = self.has_visible_guard().await?;
         let mut cursor = Cursor { offset: only(reader.start_offsets(&[0]).await)?, last: None, read_at_ms: 0 };
         let end = only(reader.end_offsets(&[0], IsolationLevel::ReadCommitted).await)?;
         let mut contents =
@@ -143,8 +148,10 @@ impl Topic {
             tracing::error!(topic = self.name, end, "the topic of the schema registry has lost its latest records");
         }
         tracing::info!(topic = self.name, end, "the schema registry has read its topic");
-        Troubles::of(&self.state()).report_new(&contents.state);
         let before = self.contents.take();
+        contents.state.set_guard(has_guard);
+        before.former.iter().chain([&before.state]).for_each(|earlier| contents.state.compare_ids(earlier));
+        Troubles::of(&before.state).report_new(&contents.state);
         contents.former = if has_lost_start || has_lost_end { Some(before.state) } else { before.former };
         self.contents.replace(contents);
         self.reloads.notify_one();
@@ -187,13 +194,15 @@ impl Troubles {
             );
         }
         if state.has_forgotten_ids() && !self.has_forgotten_ids {
-            tracing::error!("the topic of the schema registry has lost records; new ids wait for PUT /dohle/next-id");
+            tracing::error!(
+                "the topic of the schema registry was deleted or has lost records; new ids wait for PUT /dohle/next-id"
+            );
         }
         let count = state.ambiguous_ids().len();
         if count > self.ambiguous_id_count {
             tracing::error!(
                 count,
-                "the topic of the schema registry has ids with several schemas; GET /dohle/status names them"
+                "ids of the schema registry have been given to several schemas; GET /dohle/status names them"
             );
         }
     }
@@ -230,11 +239,13 @@ impl Contents {
                 Some(_) if record.headers.iter().any(|(name, _)| name == HEADER) => Origin::Own,
                 _ => Origin::Foreign,
             };
-            self.state.apply(
-                record.offset,
-                &Record { key: record.key.unwrap_or_default(), value: record.value },
-                origin,
-            );
+            let (offset, record) = (record.offset, Record { key: record.key.unwrap_or_default(), value: record.value });
+            self.state.apply(offset, &record, origin);
+            if let Some(former) = &self.former
+                && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)
+            {
+                self.state.compare_version(former, &subject, number);
+            }
         }
         if batch.outcome == Some(TransactionOutcome::Committed) {
             self.commits.truncate(COMMITS_KEPT - 1);

@@ -15,6 +15,7 @@ use dohle_protocol::record_batch::BatchBuilder;
 use dohle_protocol::{ErrorCode, Request};
 use dohle_seams::WallClock as _;
 use dohle_seams::live::LiveClock;
+use serde_json::json;
 
 use super::{PATIENCE, Producer, Topic};
 use crate::error::{ApiError, Code};
@@ -80,9 +81,24 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// Ends all earlier transactions, and returns once the state has their outcome.
+    /// Creates the topic and its guard topic if they are missing. Ends all earlier transactions, and returns once the
+    /// state has their outcome.
     pub(crate) async fn begin(topic: &'a Topic) -> Result<Self, Failure> {
+        let has_guard = topic.has_guard(&topic.cluster).await?;
         topic.prepare().await?;
+        if !has_guard {
+            let first = Self::fence(topic).await?;
+            let revision = topic.state().revision();
+            first.commit(&[Key::Guard.with(&json!({}))], revision).await?;
+            topic.create_guard().await?;
+        }
+        let transaction = Self::fence(topic).await?;
+        // The follower may have looked before another instance created it.
+        topic.contents.borrow_mut().state.set_guard(true);
+        Ok(transaction)
+    }
+
+    async fn fence(topic: &'a Topic) -> Result<Self, Failure> {
         let mut transaction = Self { topic, id: format!("dohle-registry-{}", topic.name), producer: (-1, -1) };
         let request = InitProducerIdRequest {
             transactional_id: Some(transaction.id.clone()),

@@ -114,3 +114,33 @@ fn emptied_topic_of_another_registry_is_not_written_unasked() {
     registry.call("POST /dohle/take-over").unwrap();
     assert!(registry.state.successor(0).is_own());
 }
+
+#[test]
+fn ambiguity_depends_on_what_a_schema_says() {
+    let plain = json!({"id": 8, "schema": r#"["null","Order"]"#});
+    let using = |version| {
+        let mut value = plain.clone();
+        value["references"] = json!([{"name": "Order", "subject": "order", "version": version}]);
+        value
+    };
+    let of = |schema: &str| json!({"id": 8, "schema": schema});
+    for (first, second, count) in [
+        (of(&record(&["x"])), of(&record(&["x"]).replace(',', " ,\n")), 0),
+        (of("\"int\""), of(r#"{"type": "int"}"#), 0),
+        (of("{"), of("{"), 0),
+        (using(1), using(1), 0),
+        (using(1), using(2), 1),
+        (of("\"int\""), of("\"long\""), 1),
+        (of("{"), of("["), 1),
+    ] {
+        // The second record is another version, or overwrites the first one.
+        for key in [&FIRST.replace("\"a\"", "\"b\""), FIRST] {
+            let mut registry = Registry::default();
+            registry.register("order", &record(&[])).unwrap();
+            registry.register("order", &record(&["x"])).unwrap();
+            registry.append_foreign(FIRST, Some(first.clone()));
+            registry.append_foreign(key, Some(second.clone()));
+            assert_eq!(registry.state.ambiguous_ids().len(), count, "{first} and {second} with {key}");
+        }
+    }
+}

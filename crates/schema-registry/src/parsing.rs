@@ -11,7 +11,7 @@ use crate::state::{Entry, State};
 use crate::subject::Subject;
 
 /// A schema's direct and indirect references, each behind those that it uses.
-pub(super) struct Dependencies<'a> {
+pub(crate) struct Dependencies<'a> {
     state: &'a State,
     references: Vec<Reference<'a>>,
     /// A version may be known by several names.
@@ -20,7 +20,7 @@ pub(super) struct Dependencies<'a> {
 
 impl<'a> Dependencies<'a> {
     /// Those of a schema of `subject`. They may be softly deleted.
-    pub(super) fn of(state: &'a State, subject: &Subject, content: &'a Content) -> Result<Self, ApiError> {
+    pub(crate) fn of(state: &'a State, subject: &Subject, content: &'a Content) -> Result<Self, ApiError> {
         let mut dependencies = Self { state, references: Vec::new(), seen: HashSet::new() };
         dependencies.add(subject, content)?;
         Ok(dependencies)
@@ -46,11 +46,11 @@ impl<'a> Dependencies<'a> {
         Ok(())
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.references.iter().map(|reference| reference.text.len()).sum()
     }
 
-    pub(super) fn parse(&self, type_name: &str, text: &str, strictness: Strictness) -> Result<Schema, ApiError> {
+    pub(crate) fn parse(&self, type_name: &str, text: &str, strictness: Strictness) -> Result<Schema, ApiError> {
         let schema_type = SchemaType::named(type_name).ok_or_else(|| {
             let message = format!("Invalid schema type {type_name:.50}: it must be AVRO, PROTOBUF or JSON.");
             Code::InvalidSchema.because(message)
@@ -59,14 +59,20 @@ impl<'a> Dependencies<'a> {
     }
 }
 
-pub(super) fn missing_reference(subject: &Subject, version: i32) -> ApiError {
+pub(crate) fn missing_reference(subject: &Subject, version: i32) -> ApiError {
     let subject = subject.as_str();
     let message = format!("Invalid schema: it refers to version {version} of '{subject:.300}', which does not exist.");
     Code::InvalidSchema.because(message)
 }
 
 /// Parses a version. Another registry may have accepted one that we cannot read.
-pub(super) fn parse_stored(state: &State, entry: Entry<'_>) -> Result<Schema, ApiError> {
+pub(crate) fn parse_stored(state: &State, entry: Entry<'_>) -> Result<Schema, ApiError> {
     let content = &entry.version.schema.content;
     Dependencies::of(state, entry.subject, content)?.parse(&content.type_name, &content.text, Strictness::Stored)
+}
+
+/// The normalized text of a schema of `subject`. `None` if it does not parse.
+pub(crate) fn normalized_text(state: &State, subject: &Subject, content: &Content) -> Option<String> {
+    let dependencies = Dependencies::of(state, subject, content).ok()?;
+    Some(dependencies.parse(&content.type_name, &content.text, Strictness::Stored).ok()?.normalized_text())
 }
