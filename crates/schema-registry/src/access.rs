@@ -1,25 +1,32 @@
 //! Who a caller is, and what they may change. The brokers decide both: the registry logs in as the caller, and asks
 //! for the caller's rights.
 
-use std::cell::RefCell;
+mod credentials;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use dohle_client::admin::operation_name;
 use dohle_client::{Admin, ClientError, Cluster, Properties, Route};
 use dohle_http::server::LoginAttempts;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
 use dohle_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use dohle_seams::WallClock as _;
+use dohle_seams::live::LiveClock;
 use dohle_security::login::Account;
 use dohle_security::{Operation, SaslMechanism};
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::Instant;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout};
 
+use self::credentials::Credentials;
 use crate::api::Right;
 use crate::content::{Digest, digest};
 use crate::error::{ApiError, Code};
@@ -30,6 +37,8 @@ use crate::settings::Anonymous;
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 /// For how long it does while no broker answers.
 const LOGIN_LIFETIME_IN_OUTAGE: Duration = Duration::from_hours(24);
+/// For how long a known caller waits for the brokers to confirm the login. The check goes on after that.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
 /// For how long refused credentials are refused without asking again.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(2);
 /// Further logins wait. Those under way count as failures, so they must stay below the limit for an address.
@@ -38,29 +47,12 @@ const LOCKOUT: Duration = Duration::from_secs(60);
 const LOGINS_MAX: usize = 10_000;
 const PATIENCE: Duration = Duration::from_secs(3);
 
-#[derive(Clone)]
-pub(crate) enum Credentials {
-    Password { user: String, password: String },
-    Token(String),
-}
-
-impl Credentials {
-    /// The name under which its failures are counted. It is short, whatever the caller has sent.
-    fn guessed_name(&self) -> String {
-        match self {
-            Self::Password { user, .. } => STANDARD.encode(digest(user.as_bytes())),
-            // Many applications may have tokens, which nobody can guess.
-            Self::Token(token) => STANDARD.encode(digest(token.as_bytes())),
-        }
-    }
-}
-
 /// Whose rights count.
 pub(crate) enum Caller {
     /// Without credentials.
     Anonymous,
     /// The brokers have accepted these credentials with this mechanism.
-    User(Credentials, SaslMechanism),
+    User(Credentials, SaslMechanism, Rc<Slot>),
 }
 
 impl Caller {
@@ -68,8 +60,8 @@ impl Caller {
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Anonymous => "ANONYMOUS",
-            Self::User(Credentials::Password { user, .. }, _) => user,
-            Self::User(Credentials::Token(_), _) => "(token)",
+            Self::User(Credentials::Password { user, .. }, ..) => user,
+            Self::User(Credentials::Token(_), ..) => "(token)",
         }
     }
 }
@@ -89,6 +81,38 @@ struct Login {
     accepted: Instant,
     /// The last attempt, which may have found no broker.
     tried: Instant,
+    /// When a token expires, in milliseconds since the epoch.
+    expiry_ms: Option<i64>,
+}
+
+/// What is known of some credentials.
+#[derive(Default)]
+pub(crate) struct Slot {
+    verdict: Cell<Verdict>,
+    /// Requests with the same credentials share one question to the brokers.
+    asking: Arc<Mutex<()>>,
+}
+
+impl Slot {
+    /// The login that goes on while no broker answers. Only the brokers can say whether an expired token still counts.
+    fn known_login(&self) -> Option<Login> {
+        let Verdict::Accepted(login) = self.verdict.get() else { return None };
+        let has_expired = login.expiry_ms.is_some_and(|time| time <= LiveClock.now_ms());
+        (!has_expired && login.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE).then_some(login)
+    }
+
+    /// `None` if the brokers must be asked.
+    fn recent_outcome(&self) -> Option<Result<SaslMechanism, ApiError>> {
+        if matches!(self.verdict.get(), Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME) {
+            return Some(Err(refused_login()));
+        }
+        self.known_login().filter(|login| login.tried.elapsed() < LOGIN_LIFETIME).map(|login| Ok(login.mechanism))
+    }
+
+    fn refuse(&self) -> ApiError {
+        self.verdict.set(Verdict::Refused(Instant::now()));
+        refused_login()
+    }
 }
 
 pub(crate) struct Access {
@@ -98,11 +122,11 @@ pub(crate) struct Access {
     has_logins: bool,
     anonymous: Anonymous,
     attempts: RefCell<LoginAttempts>,
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
     /// When a guess at a user's password from an address was last turned away.
     lockouts: RefCell<HashMap<(IpAddr, String), Instant>>,
-    /// By the digest of the header, so that no password is kept. Requests with the same one wait for each other.
-    logins: RefCell<HashMap<Digest, Rc<Mutex<Verdict>>>>,
+    /// By the digest of the header, so that no password is kept.
+    logins: RefCell<HashMap<Digest, Rc<Slot>>>,
 }
 
 impl Access {
@@ -113,87 +137,116 @@ impl Access {
             has_logins,
             anonymous,
             attempts: RefCell::default(),
-            turns: Semaphore::new(CONCURRENT_LOGINS_MAX),
+            turns: Arc::new(Semaphore::new(CONCURRENT_LOGINS_MAX)),
             lockouts: RefCell::default(),
             logins: RefCell::default(),
         }
     }
 
     /// Lets a caller in, who may then read everything. `header` is the value of `Authorization`.
-    pub(crate) async fn authenticate(&self, peer: IpAddr, header: Option<&[u8]>) -> Result<Caller, ApiError> {
+    pub(crate) async fn authenticate(self: &Rc<Self>, peer: IpAddr, header: Option<&[u8]>) -> Result<Caller, ApiError> {
         let Some(header) = header.filter(|_| self.has_logins) else {
             return if self.anonymous == Anonymous::None { Err(no_credentials()) } else { Ok(Caller::Anonymous) };
         };
-        let credentials = credentials(header).ok_or_else(no_credentials)?;
+        let credentials = Credentials::parse(header).ok_or_else(no_credentials)?;
         // Also the right password, or the difference would tell it from the wrong ones.
         let lockout = self.lockouts.borrow().get(&(peer, credentials.guessed_name())).copied();
         if lockout.is_some_and(|time| time.elapsed() < LOCKOUT) {
             return Err(too_many_logins());
         }
         let slot = self.slot(digest(header));
-        let mut verdict = slot.lock().await;
-        let known = match *verdict {
-            Verdict::Accepted(login) if login.tried.elapsed() < LOGIN_LIFETIME => {
-                return Ok(Caller::User(credentials, login.mechanism));
-            }
-            Verdict::Refused(time) if time.elapsed() < REFUSAL_LIFETIME => return Err(refused_login()),
-            Verdict::Accepted(login) => Some(login).filter(|it| it.accepted.elapsed() < LOGIN_LIFETIME_IN_OUTAGE),
-            Verdict::Refused(_) | Verdict::Unknown => None,
+        let check = || Rc::clone(self).check(peer, credentials.clone(), Rc::clone(&slot));
+        let mechanism = match (slot.recent_outcome(), slot.known_login()) {
+            (Some(outcome), _) => outcome?,
+            (None, Some(known)) => match timeout(CONFIRMATION_WAIT, spawn_local(check())).await {
+                Ok(checked) => checked.expect("a check does not panic")?,
+                Err(_) => known.mechanism,
+            },
+            (None, None) => check().await?,
         };
-        let _turn = self.turns.acquire().await;
-        // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
-        let guess = matches!(*verdict, Verdict::Unknown).then(|| credentials.guessed_name());
-        if guess.as_ref().is_some_and(|name| !self.attempts.borrow_mut().admit(Instant::now(), peer, name)) {
-            let mut lockouts = self.lockouts.borrow_mut();
-            if lockouts.len() >= LOGINS_MAX {
-                lockouts.retain(|_, time| time.elapsed() < LOCKOUT);
-            }
-            if lockouts.len() < LOGINS_MAX {
-                lockouts.insert((peer, credentials.guessed_name()), Instant::now());
-            }
-            return Err(too_many_logins());
-        }
-        let result = self.log_in(&credentials, known).await;
-        if let Ok(None) = result {
-            *verdict = Verdict::Refused(Instant::now());
-            // The name is left out, because people type passwords into the wrong field.
-            guess.inspect(|_| tracing::info!(%peer, "a login to the schema registry has failed"));
-            return Err(refused_login());
-        }
-        guess.inspect(|name| self.attempts.borrow_mut().succeeded(peer, name));
-        let login = result?.ok_or_else(refused_login)?;
-        *verdict = Verdict::Accepted(login);
-        Ok(Caller::User(credentials, login.mechanism))
+        Ok(Caller::User(credentials, mechanism, slot))
     }
 
-    fn slot(&self, key: Digest) -> Rc<Mutex<Verdict>> {
+    /// Asks the brokers when it is its turn, unless another request has done so meanwhile.
+    async fn check(
+        self: Rc<Self>,
+        peer: IpAddr,
+        credentials: Credentials,
+        slot: Rc<Slot>,
+    ) -> Result<SaslMechanism, ApiError> {
+        let asking = Arc::clone(&slot.asking).lock_owned().await;
+        if let Some(outcome) = slot.recent_outcome() {
+            return outcome;
+        }
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        // Only new credentials can be a guess. An application that repeats its old password locks nobody out.
+        let guess = matches!(slot.verdict.get(), Verdict::Unknown).then(|| credentials.guessed_name());
+        if let Some(name) = &guess {
+            self.admit(peer, name)?;
+        }
+        // It goes on if the caller hangs up, so that only the brokers' answer decides whether it counts as a failure.
+        let login = spawn_local(async move {
+            let _held = (asking, turn);
+            let outcome = self.log_in(&credentials, &slot).await;
+            match guess {
+                // The name is left out, because people type passwords into the wrong field.
+                Some(_) if matches!(slot.verdict.get(), Verdict::Refused(_)) => {
+                    tracing::info!(%peer, "a login to the schema registry has failed");
+                }
+                Some(name) => self.attempts.borrow_mut().succeeded(peer, &name),
+                None => {}
+            }
+            outcome
+        });
+        login.await.expect("a login does not panic")
+    }
+
+    /// Counts a guess, or locks the user out at that address.
+    fn admit(&self, peer: IpAddr, name: &str) -> Result<(), ApiError> {
+        if self.attempts.borrow_mut().admit(Instant::now(), peer, name) {
+            return Ok(());
+        }
+        let mut lockouts = self.lockouts.borrow_mut();
+        if lockouts.len() >= LOGINS_MAX {
+            lockouts.retain(|_, time| time.elapsed() < LOCKOUT);
+        }
+        if lockouts.len() < LOGINS_MAX {
+            lockouts.insert((peer, name.to_owned()), Instant::now());
+        }
+        Err(too_many_logins())
+    }
+
+    fn slot(&self, key: Digest) -> Rc<Slot> {
         let mut logins = self.logins.borrow_mut();
-        // Failures go first, then logins that have expired, and then all.
+        // Failures go first, then logins that have expired, and then all that are not in use.
         for age_max in [LOGIN_LIFETIME_IN_OUTAGE, LOGIN_LIFETIME, Duration::ZERO] {
             if logins.len() >= LOGINS_MAX {
-                let is_kept =
-                    |it: Verdict| matches!(it, Verdict::Accepted(login) if login.accepted.elapsed() < age_max);
-                logins.retain(|_, slot| slot.try_lock().map_or(true, |verdict| is_kept(*verdict)));
+                let is_young = |login: Login| login.accepted.elapsed() < age_max;
+                logins.retain(|_, slot| Rc::strong_count(slot) > 1 || slot.known_login().is_some_and(is_young));
             }
         }
         Rc::clone(logins.entry(key).or_default())
     }
 
-    /// `None` if the brokers refuse the credentials. While none answers, a `known` login goes on.
-    async fn log_in(&self, credentials: &Credentials, known: Option<Login>) -> Result<Option<Login>, ApiError> {
-        let mechanisms = known.map_or_else(|| self.mechanisms(credentials), |known| vec![known.mechanism]);
+    /// Asks the brokers, and keeps their verdict. While none answers, a known login goes on.
+    async fn log_in(&self, credentials: &Credentials, slot: &Slot) -> Result<SaslMechanism, ApiError> {
+        let mechanisms = slot.known_login().map_or_else(|| self.mechanisms(credentials), |known| vec![known.mechanism]);
         for mechanism in mechanisms {
             let cluster = self.cluster_of(credentials, mechanism)?;
             let opened = cluster.operation_within("authenticate", PATIENCE).open(Route::Any).await;
             let now = Instant::now();
-            return match (opened, known) {
-                (Ok(_), _) => Ok(Some(Login { mechanism, accepted: now, tried: now })),
+            let login = match (opened, slot.known_login()) {
+                (Ok(_), _) => Login { mechanism, accepted: now, tried: now, expiry_ms: credentials.expiry_ms() },
                 (Err(error), _) if is_refused_login(&error) => continue,
-                (Err(error), Some(known)) if error.is_temporary() => Ok(Some(Login { tried: now, ..known })),
-                (Err(error), _) => Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}"))),
+                (Err(error), Some(known)) if error.is_temporary() => Login { tried: now, ..known },
+                (Err(error), _) => {
+                    return Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}")));
+                }
             };
+            slot.verdict.set(Verdict::Accepted(login));
+            return Ok(login.mechanism);
         }
-        Ok(None)
+        Err(slot.refuse())
     }
 
     /// HTTP does not name the mechanism of a password, so the registry tries its own one first, and then the others.
@@ -222,7 +275,7 @@ impl Access {
     /// Refuses a change unless the brokers say now that the caller has the right.
     pub(crate) async fn authorize(&self, caller: &Caller, right: &Right) -> Result<(), ApiError> {
         let cluster = match caller {
-            Caller::User(credentials, mechanism) => self.cluster_of(credentials, *mechanism)?,
+            Caller::User(credentials, mechanism, _) => self.cluster_of(credentials, *mechanism)?,
             Caller::Anonymous if self.anonymous == Anonymous::Write => self.own_cluster.clone(),
             Caller::Anonymous if self.anonymous == Anonymous::WriteWithoutAcls => {
                 if !Admin::new(self.own_cluster.clone()).has_authorizer().await? {
@@ -240,9 +293,9 @@ impl Access {
             Right::Topic(operation, topic) => (*operation, format!("the topic {topic}")),
             Right::Cluster => (Operation::AlterConfigs, "the cluster".to_owned()),
         };
-        let operations = match authorized_operations(&cluster.operation("authorize"), right).await {
-            Err(error) if is_refused_login(&error) && matches!(caller, Caller::User(..)) => return Err(refused_login()),
-            other => other?,
+        let operations = match (authorized_operations(&cluster.operation("authorize"), right).await, caller) {
+            (Err(error), Caller::User(.., slot)) if is_refused_login(&error) => return Err(slot.refuse()),
+            (other, _) => other?,
         };
         if operations & (1 << operation.code()) != 0 {
             return Ok(());
@@ -275,17 +328,6 @@ async fn authorized_operations(cluster: &Cluster, right: &Right) -> Result<i32, 
             Ok(described.cluster_authorized_operations)
         }
     }
-}
-
-fn credentials(header: &[u8]) -> Option<Credentials> {
-    let (scheme, rest) = str::from_utf8(header).ok()?.trim().split_once(' ')?;
-    if scheme.eq_ignore_ascii_case("Bearer") {
-        return Some(Credentials::Token(rest.trim().to_owned()));
-    }
-    let decoded = STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
-    // PLAIN separates its fields with NUL.
-    let (user, password) = str::from_utf8(&decoded).ok().filter(|text| !text.contains('\0'))?.split_once(':')?;
-    Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
 }
 
 fn is_refused_login(error: &ClientError) -> bool {

@@ -6,13 +6,14 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | `settings`, `server` | what the operator has asked for; the socket and the thread |
-//! | `service`, `access` | the steps of a request; logins and rights |
+//! | `service`, `body`, `access` | the steps of a request; its body; logins and rights |
 //! | `api` | pure: (state, request) -> (answer, records) |
 //! | `state`, `records`, `content`, `subject`, `parsing` | pure: what the topic says, and how it says it |
 //! | `topic` | follows the topic, and appends to it in transactions |
 
 mod access;
 mod api;
+mod body;
 mod content;
 mod error;
 mod parsing;

@@ -2,30 +2,30 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dohle_seams::live::LiveRandomness;
 use dohle_seams::{Backoff, jitter};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Body as _, Incoming};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::header::{
+    AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 use serde_json::json;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::{Access, Caller};
 use crate::api::{self, Answer, ApiRequest, Decision, Freshness, Right};
+use crate::body::{self, Bodies};
 use crate::error::{ApiError, Code};
 use crate::topic::{Failure, Topic, Transaction};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
-/// The largest schema, with the escapes of JSON.
-const BODY_BYTES_MAX: usize = 3 * dohle_schemas::limits::TEXT_BYTES_MAX;
-/// The bodies of all requests. Further ones are refused.
-const ALL_BODIES_BYTES_MAX: usize = 16 * BODY_BYTES_MAX;
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// No further attempt at catching up begins after this time. It outlasts the session of a frozen broker.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(12);
 /// The same for a change, which may also have to compete with other instances.
@@ -35,19 +35,26 @@ const RECORD_AGAIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Service {
     pub(crate) topic: Topic,
-    access: Access,
-    body_bytes: Semaphore,
+    access: Rc<Access>,
+    bodies: Bodies,
     /// The changes of one instance take turns, or they would fence each other.
     turn: Mutex<()>,
 }
 
 impl Service {
     pub(crate) fn new(topic: Topic, access: Access) -> Self {
-        Self { topic, access, body_bytes: Semaphore::new(ALL_BODIES_BYTES_MAX), turn: Mutex::default() }
+        Self { topic, access: Rc::new(access), bodies: Bodies::new(), turn: Mutex::default() }
     }
 
     pub(crate) async fn respond(&self, peer: IpAddr, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let (status, body) = match self.answer(peer, request).await {
+        let (head, mut body) = request.into_parts();
+        // Such a client waits for permission to send its body, and takes a refusal instead.
+        let asks_first = head.headers.contains_key(EXPECT);
+        let answer = self.answer(peer, head, &mut body).await;
+        if !asks_first {
+            body::discard(&mut body).await;
+        }
+        let (status, body) = match answer {
             Ok(Answer::Json(value)) => (200, value.to_string()),
             Ok(Answer::Text(text)) => (200, text),
             Err(ApiError { code, message }) => {
@@ -64,8 +71,7 @@ impl Service {
         response
     }
 
-    async fn answer(&self, peer: IpAddr, request: Request<Incoming>) -> Result<Answer, ApiError> {
-        let (head, body) = request.into_parts();
+    async fn answer(&self, peer: IpAddr, head: Parts, body: &mut Incoming) -> Result<Answer, ApiError> {
         // Otherwise any web page could change the registry of a developer who visits it.
         if head.headers.contains_key(ORIGIN) {
             return Err(
@@ -73,8 +79,7 @@ impl Service {
             );
         }
         let caller = self.access.authenticate(peer, head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
-        let incomplete = |_| Code::RequestTimeout.because("The body is incomplete.");
-        let (body, _room) = timeout(BODY_TIME_MAX, self.read_body(body)).await.map_err(incomplete)??;
+        let (body, _share) = self.bodies.read(body).await?;
         let request = ApiRequest::new(head.method, &head.uri, body)?;
         let decision = self.decide_freshly(&request).await?;
         let Some(change) = decision.change else { return Ok(decision.answer) };
@@ -88,28 +93,6 @@ impl Service {
             }
         }
         answer
-    }
-
-    /// Returns the body, and its share of the memory for all bodies. Only bytes that have arrived count, so that a
-    /// client that stalls takes no room.
-    async fn read_body(&self, mut body: Incoming) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ApiError> {
-        let mut bytes = Vec::new();
-        let mut room: Option<SemaphorePermit<'_>> = None;
-        loop {
-            if bytes.len() as u64 + body.size_hint().lower() > BODY_BYTES_MAX as u64 {
-                return Err(Code::TooLarge.because(format!("The body has more than {BODY_BYTES_MAX} bytes.")));
-            }
-            let Some(frame) = body.frame().await else { return Ok((bytes.into(), room)) };
-            let frame = frame.map_err(|_| Code::BadRequest.because("The body is incomplete."))?;
-            let Ok(part) = frame.into_data() else { continue };
-            let more = self.body_bytes.try_acquire_many(u32::try_from(part.len()).unwrap_or(u32::MAX));
-            let more = more.map_err(|_| Code::TooManyRequests.because("Too many large requests are under way."))?;
-            match &mut room {
-                Some(room) => room.merge(more),
-                None => room = Some(more),
-            }
-            bytes.extend_from_slice(&part);
-        }
     }
 
     /// Writes down the highest ids whenever the topic has lost them, before an instance that has never seen them gives

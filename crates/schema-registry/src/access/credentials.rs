@@ -1,0 +1,45 @@
+//! What a caller sends in the header `Authorization`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use serde_json::Value;
+
+use crate::content::digest;
+
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    Password { user: String, password: String },
+    Token(String),
+}
+
+impl Credentials {
+    /// `None` if the value of the header is malformed, or has another scheme than `Basic` and `Bearer`.
+    pub(super) fn parse(header: &[u8]) -> Option<Self> {
+        let (scheme, rest) = str::from_utf8(header).ok()?.trim().split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("Bearer") {
+            return Some(Self::Token(rest.trim().to_owned()));
+        }
+        let decoded = STANDARD.decode(rest.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
+        // PLAIN separates its fields with NUL.
+        let (user, password) = str::from_utf8(&decoded).ok().filter(|text| !text.contains('\0'))?.split_once(':')?;
+        Some(Self::Password { user: user.to_owned(), password: password.to_owned() })
+    }
+
+    /// The name under which its failures are counted. It is short, whatever the caller has sent.
+    pub(super) fn guessed_name(&self) -> String {
+        match self {
+            Self::Password { user, .. } => STANDARD.encode(digest(user.as_bytes())),
+            // Many applications may have tokens, which nobody can guess.
+            Self::Token(token) => STANDARD.encode(digest(token.as_bytes())),
+        }
+    }
+
+    /// The claim `exp` of a JWT, in milliseconds since the epoch. It is true only if the brokers accept the token.
+    pub(super) fn expiry_ms(&self) -> Option<i64> {
+        let Self::Token(token) = self else { return None };
+        let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?;
+        let seconds = serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_f64()?;
+        #[expect(clippy::cast_possible_truncation, reason = "the cast saturates, and drops less than a millisecond")]
+        Some((seconds * 1000.0) as i64)
+    }
+}
