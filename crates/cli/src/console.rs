@@ -47,9 +47,13 @@ pub(crate) fn run(options: &ConsoleOptions) -> anyhow::Result<ExitCode> {
 
 /// Lets a console use the registry of its own process, unless its settings name one.
 pub(crate) fn with_registry(settings: dohle_console::Settings, registry: Option<&Registry>) -> dohle_console::Settings {
-    match registry {
-        Some(registry) => settings.with_own_registry(registry.url(), registry.has_logins()),
-        None => settings,
+    let Some(registry) = registry else { return settings };
+    match registry.client_tls() {
+        Ok(tls) => settings.with_own_registry(registry.url(), tls, registry.has_logins()),
+        Err(error) => {
+            tracing::warn!(error, "the console cannot use the schema registry");
+            settings
+        }
     }
 }
 

@@ -28,10 +28,11 @@ use dohle_http::{HttpClient, HttpError, Limits};
 use dohle_network::Connect;
 use dohle_record_formats::SchemaError;
 use dohle_seams::Offload;
+use dohle_tls::ClientTls;
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use hyper::{Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
 use self::cache::{Cache, Owner};
@@ -147,13 +148,30 @@ impl Registry {
         offload: &Arc<dyn Offload>,
     ) -> Result<Option<Self>, SettingsError> {
         let servers = settings::servers(property, network, offload)?;
-        Ok((!servers.is_empty()).then(|| Self {
+        Ok((!servers.is_empty()).then(|| Self::of(servers)))
+    }
+
+    /// The registry of the same process.
+    ///
+    /// # Errors
+    /// If the URL is malformed.
+    pub(crate) fn own(
+        url: &str,
+        tls: Option<ClientTls>,
+        network: &Arc<dyn Connect>,
+        offload: &Arc<dyn Offload>,
+    ) -> Result<Self, SettingsError> {
+        Ok(Self::of(vec![settings::own_server(url, tls, network, offload)?]))
+    }
+
+    fn of(servers: Vec<Server>) -> Self {
+        Self {
             servers,
             preferred: AtomicUsize::new(0),
             cache: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             has_viewer_logins: false,
-        }))
+        }
     }
 
     /// Lets each request carry the credentials of its viewer in place of those of the settings, and keeps the responses
@@ -209,6 +227,13 @@ impl RegistryClient {
             }
         }
     }
+}
+
+/// A subject as a segment of a path. `None` for the empty name, with which a viewer would reach another route.
+fn segment(subject: &str) -> Option<String> {
+    // Servers and proxies resolve these two even if they are escaped. The default context makes them harmless.
+    let context = if matches!(subject, "." | "..") { ":.:" } else { "" };
+    (!subject.is_empty()).then(|| utf8_percent_encode(&format!("{context}{subject}"), ESCAPED).to_string())
 }
 
 fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, LookupError> {

@@ -7,7 +7,7 @@ use dohle_config::MemoryBudget;
 use dohle_http::server::{KEY_STORE, ListenerAddress, ip_address, server_tls};
 use dohle_network::Connect;
 use dohle_seams::{Environment, Offload};
-use dohle_tls::ServerTls;
+use dohle_tls::{ClientTls, ServerTls};
 use hyper::Uri;
 use hyper::http::uri::Authority;
 
@@ -132,23 +132,15 @@ impl Settings {
         self
     }
 
-    /// Uses the schema registry of the same process, unless the properties name one. With `has_logins`, it gets the
-    /// credentials of each viewer.
+    /// Uses the schema registry of the same process, unless the properties name one. `tls` is for a URL with HTTPS.
+    /// With `has_logins`, the registry gets the credentials of each viewer.
     #[must_use]
-    pub fn with_own_registry(mut self, url: &str, has_logins: bool) -> Self {
+    pub fn with_own_registry(mut self, url: &str, tls: Option<ClientTls>, has_logins: bool) -> Self {
         if self.registry.is_some() {
             return self;
         }
-        if url.starts_with("https:") {
-            // Its certificate names another host than this address.
-            tracing::info!("the console shows schemas once console.schema.registry.url names the registry");
-            return self;
-        }
-        let property = |name: &str| (name == "schema.registry.url").then(|| url.to_owned());
-        match Registry::new(&property, &self.network, &self.offload) {
-            Ok(own) => {
-                self.registry = own.map(|it| if has_logins { it.with_viewer_logins() } else { it }).map(Arc::new)
-            }
+        match Registry::own(url, tls, &self.network, &self.offload) {
+            Ok(own) => self.registry = Some(Arc::new(if has_logins { own.with_viewer_logins() } else { own })),
             Err(error) => tracing::warn!(%error, "the console cannot use the schema registry"),
         }
         self

@@ -14,7 +14,7 @@ use hyper::{Request, Uri};
 use tokio::time::{Instant, timeout_at};
 
 use crate::proxies::Proxy;
-use crate::settings::{ClientSettings, port};
+use crate::settings::{ClientSettings, Tls, port};
 use crate::stream::HttpStream;
 
 #[derive(Clone)]
@@ -60,8 +60,7 @@ impl HttpConnector {
         Ok(stream)
     }
 
-    /// Encrypts a stream if the scheme has TLS. Each connection reads the stores, so that operators can renew them at
-    /// any time.
+    /// Encrypts a stream if the scheme has TLS.
     async fn secure(
         &self,
         url: &Uri,
@@ -69,11 +68,14 @@ impl HttpConnector {
         mut stream: Box<dyn ByteStream>,
     ) -> io::Result<Box<dyn ByteStream>> {
         let host = url.host().unwrap_or_default();
-        if let Some(options) = self.settings.tls.clone() {
+        if let Some(tls) = self.settings.tls.clone() {
             if proxy.is_some() {
                 stream = tunnel(stream, &format!("{host}:{}", port(url))).await?;
             }
-            let tls = self.offload.run(move || ClientTls::new(&options)).await;
+            let tls = match tls {
+                Tls::Stores(options) => self.offload.run(move || ClientTls::new(&options)).await,
+                Tls::Fixed(tls) => Ok(tls),
+            };
             stream = tls.and_then(|tls| tls.connect(host, stream)).map_err(io::Error::other)?;
             poll_fn(|context| stream.poll_established(context)).await?;
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dohle_security::jaas::JavaOptions;
-use dohle_tls::TlsOptions;
+use dohle_tls::{ClientTls, TlsOptions};
 use hyper::Uri;
 
 use crate::error::SettingsError;
@@ -13,12 +13,26 @@ use crate::proxies::Proxy;
 #[derive(Clone)]
 pub struct ClientSettings {
     /// `None` for `http`.
-    pub(crate) tls: Option<TlsOptions>,
+    pub(crate) tls: Option<Tls>,
     pub(crate) proxy: Option<Proxy>,
     pub(crate) connect_timeout: Duration,
 }
 
+/// Where the keys and certificates of a connection come from.
+#[derive(Clone)]
+pub(crate) enum Tls {
+    /// Each connection reads the stores, so that operators can renew them at any time.
+    Stores(Box<TlsOptions>),
+    Fixed(ClientTls),
+}
+
 impl ClientSettings {
+    /// The settings for a server of the same process, which no proxy leads to. Without `tls`, the scheme is `http`.
+    #[must_use]
+    pub fn of_own_server(tls: Option<ClientTls>, connect_timeout: Duration) -> Self {
+        Self { tls: tls.map(Tls::Fixed), proxy: None, connect_timeout }
+    }
+
     /// Reads the settings for the scheme of a URL, without opening a store or a connection. `tls_setting` looks up
     /// Kafka's `ssl.*` settings. `connect_timeout` covers the lookup of a name, the tunnel through a proxy and the
     /// TLS handshake.
@@ -45,7 +59,7 @@ impl ClientSettings {
         options: JavaOptions<'_>,
     ) -> Result<Self, SettingsError> {
         let tls = (url.scheme_str() == Some("https")).then(|| TlsOptions::of_client(tls_setting)).transpose()?;
-        Ok(Self { tls, proxy: Proxy::of(options, url)?, connect_timeout })
+        Ok(Self { tls: tls.map(Box::new).map(Tls::Stores), proxy: Proxy::of(options, url)?, connect_timeout })
     }
 
     pub(crate) fn scheme(&self) -> &'static str {

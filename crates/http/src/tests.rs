@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, advance, timeout};
 
 use crate::client::{IDLE_TIME_MAX, REUSE_TIME_MAX};
+use crate::server::{KEY_STORE, own_client_tls, server_tls};
 use crate::stream::{BLOCKED_TIME_MAX, HttpStream};
 use crate::{ClientSettings, HttpClient, HttpError, Limits};
 
@@ -286,6 +287,31 @@ async fn each_new_connection_reads_the_trust_store() {
     assert_eq!(refusal, "invalid peer certificate: no certificate of the trust store has signed it");
     std::fs::write(&store, renewed).unwrap();
     assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(clippy::disallowed_methods, reason = "stores are on the real disk")]
+async fn a_client_of_the_own_server_trusts_what_the_key_store_had_at_the_start() {
+    let (servers, folder) = (Servers::start(), tempfile::tempdir().unwrap());
+    for store in [folder.path().to_owned(), folder.path().join("both.pem")] {
+        let renew_store = || {
+            let certified = rcgen::generate_simple_self_signed(["public-name".to_owned()]).unwrap();
+            let (key, certificate) = (certified.signing_key.serialize_pem(), certified.cert.pem());
+            for (name, text) in [("both.pem", key.clone() + &certificate), ("tls.key", key), ("tls.crt", certificate)] {
+                std::fs::write(folder.path().join(name), text).unwrap();
+            }
+        };
+        renew_store();
+        let text = |name: &str| (name == KEY_STORE).then(|| store.display().to_string());
+        *servers.tls.lock() = server_tls(&text).unwrap();
+        let settings = ClientSettings::of_own_server(own_client_tls(&text).unwrap(), CONNECT_TIMEOUT);
+        let client = HttpClient::new(settings, Arc::clone(&servers) as _, world(1, SimulatedDisk::new(1)).offload);
+        renew_store();
+        assert_eq!(ask(&client, "https://service").await, "127.0.0.2");
+        servers.renew_certificate();
+        advance(REUSE_TIME_MAX).await;
+        assert!(ask(&client, "https://service").await.starts_with("invalid peer certificate"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dohle_client::{Cluster, Properties, PropertyError};
 use dohle_http::server::{self, Addresses, ServerOptions, ServerThread};
+use dohle_tls::ClientTls;
 
 use crate::access::Access;
 use crate::service::Service;
@@ -41,6 +42,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Registry {
     url: String,
+    client_tls: Result<Option<ClientTls>, String>,
     has_logins: bool,
     thread: ServerThread,
 }
@@ -83,7 +85,7 @@ impl Registry {
                 never = service.record_lost_ids() => match never {},
             }
         })?;
-        Ok(Self { url, has_logins, thread })
+        Ok(Self { url, client_tls: settings.client_tls, has_logins, thread })
     }
 
     /// Finds the mistakes that [`start`](Self::start) would find before it listens.
@@ -98,6 +100,14 @@ impl Registry {
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    /// What a client in this process needs for that URL. `None` without HTTPS.
+    ///
+    /// # Errors
+    /// A message for the operator, if the key store does not say which certificate is the registry's own.
+    pub fn client_tls(&self) -> Result<Option<ClientTls>, String> {
+        self.client_tls.clone()
     }
 
     /// Whether callers log in with their Kafka accounts.

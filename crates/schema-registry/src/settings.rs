@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use dohle_http::server::{KEY_STORE, ListenerAddress, server_tls};
+use dohle_http::server::{KEY_STORE, ListenerAddress, own_client_tls, server_tls};
 use dohle_model::TopicName;
-use dohle_tls::ServerTls;
+use dohle_tls::{ClientTls, ServerTls};
 
 use crate::topic::guard_name;
 
@@ -43,6 +43,8 @@ pub struct Settings {
     /// Whether a free port may replace a busy one.
     pub(crate) takes_any_port: bool,
     pub(crate) tls: Option<ServerTls>,
+    /// Only a console needs it, so an error does not stop the registry.
+    pub(crate) client_tls: Result<Option<ClientTls>, String>,
     pub(crate) topic: String,
     pub(crate) replication_factor: i16,
     /// `None` leaves it to the way in which the registry connects.
@@ -82,6 +84,7 @@ impl Settings {
             address: listener.map_or(DEFAULT_LISTENER, |listener| listener.address),
             takes_any_port: false,
             tls: server_tls(&text).map_err(|reason| invalid(KEY_STORE, reason))?,
+            client_tls: own_client_tls(&text),
             topic,
             replication_factor,
             anonymous,

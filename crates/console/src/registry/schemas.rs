@@ -13,7 +13,7 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
 use super::{
-    ESCAPED, LIMITS, LookupError, REFERENCES_MAX, RegistryClient, SCHEMA_BYTES_MAX, SubjectVersion, from_json,
+    ESCAPED, LIMITS, LookupError, REFERENCES_MAX, RegistryClient, SCHEMA_BYTES_MAX, SubjectVersion, from_json, segment,
 };
 
 /// For a schema with all its references.
@@ -102,15 +102,32 @@ impl Fetched {
 }
 
 impl RegistryClient {
-    /// The schema that decodes the payloads with an id.
-    pub(super) async fn fetch(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
+    /// Where the deserializers of a topic's `subject` find the schema with an id.
+    fn path_of(&self, id: SchemaId, subject: &str) -> String {
         // In the context of a URL, an id is not found under another subject, and its own may be named after a record.
         let has_context = self.registry.servers.iter().all(|server| server.url.path().contains("/contexts/"));
-        let path = match id {
+        match id {
             SchemaId::Id(_) if has_context => format!("schemas/ids/{id}"),
             SchemaId::Id(_) => format!("schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED)),
             SchemaId::Guid(_) => format!("schemas/guids/{id}"),
-        };
+        }
+    }
+
+    /// Whether the deserializers of a topic's `subject` take the id of a version for its schema.
+    ///
+    /// # Errors
+    /// If the registry does not answer, or refuses.
+    pub(crate) async fn is_found_by_id(&self, subject: &str, version: &SubjectVersion) -> Result<bool, LookupError> {
+        let path = self.path_of(SchemaId::Id(version.id), subject);
+        let Some(found) = self.current::<RegisteredSchema>(&path).await? else { return Ok(false) };
+        Ok(found.type_name() == version.registered.type_name()
+            && found.schema == version.text()
+            && found.references(subject)? == version.references)
+    }
+
+    /// The schema that decodes the payloads with an id.
+    pub(super) async fn fetch(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
+        let path = self.path_of(id, subject);
         in_time(async {
             let root = self.cached(&path).await?.ok_or(LookupError::Unknown)?;
             // Payloads of JSON Schema are readable as they are, so they need no references.
@@ -156,10 +173,11 @@ impl RegistryClient {
     }
 
     async fn referenced(&self, reference: &Reference) -> Result<Arc<RegisteredSchema>, LookupError> {
-        let subject = utf8_percent_encode(&reference.subject, ESCAPED).to_string();
+        let unknown = || LookupError::UnknownReference(reference.clone());
+        let subject = segment(&reference.subject).ok_or_else(unknown)?;
         // Old records may need a version that has been deleted since.
         let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
-        self.cached(&path).await?.ok_or_else(|| LookupError::UnknownReference(reference.clone()))
+        self.cached(&path).await?.ok_or_else(unknown)
     }
 
     /// `None` if the registry has nothing at the path.

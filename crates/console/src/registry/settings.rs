@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use dohle_http::{ClientSettings, HttpClient};
 use dohle_network::Connect;
 use dohle_seams::Offload;
+use dohle_tls::ClientTls;
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
@@ -76,6 +77,18 @@ pub(super) fn servers(
         Ok(Server { url, client, authorization: authorization.clone().or_else(|| user_info.as_deref().map(basic)) })
     };
     prefixed("url").unwrap_or_default().split(',').map(str::trim).filter(|text| !text.is_empty()).map(server).collect()
+}
+
+/// The server of the same process.
+pub(super) fn own_server(
+    url: &str,
+    tls: Option<ClientTls>,
+    network: &Arc<dyn Connect>,
+    offload: &Arc<dyn Offload>,
+) -> Result<Server, SettingsError> {
+    let settings = ClientSettings::of_own_server(tls, CONNECT_TIMEOUT);
+    let client = HttpClient::new(settings, Arc::clone(network), Arc::clone(offload));
+    Ok(Server { url: url.parse().map_err(|_| SettingsError::InvalidUrl)?, client, authorization: None })
 }
 
 fn basic(user_info: &[u8]) -> String {

@@ -4,12 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use dohle_http::{HttpError, Limits};
-use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::schemas::RegisteredSchema;
-use super::{ESCAPED, LIMITS, LookupError, Reference, RegistryClient, from_json};
+use super::{LIMITS, LookupError, Reference, RegistryClient, from_json, segment};
 
 /// The names of all subjects. That is enough for 100,000 names of 160 characters.
 const SUBJECTS_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -163,12 +162,7 @@ impl RegistryClient {
         Ok(None)
     }
 
-    async fn current<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, LookupError> {
+    pub(super) async fn current<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, LookupError> {
         self.body(path, LIMITS).await?.map(|body| from_json(&body)).transpose()
     }
-}
-
-/// A subject as a segment of a path. `None` for the names with which a viewer would reach another route.
-fn segment(subject: &str) -> Option<String> {
-    (!matches!(subject, "" | "." | "..")).then(|| utf8_percent_encode(subject, ESCAPED).to_string())
 }

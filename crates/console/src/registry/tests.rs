@@ -14,7 +14,7 @@ use dohle_network::simulated::{SimulatedHosts, SimulatedNetwork};
 use dohle_network::{Acceptor as _, ByteStream, Connect, WriteHint};
 use dohle_record_formats::{Part, Payload};
 use dohle_seams::simulated::{SimulatedDisk, world};
-use dohle_tls::{ServerTls, Store, TlsOptions};
+use dohle_tls::{ClientTls, ServerTls, Store, TlsOptions};
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -256,7 +256,7 @@ async fn viewers_with_their_own_logins_share_no_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn https_checks_the_name_in_the_certificate() {
+async fn https_checks_the_name_in_the_certificate_of_another_process() {
     let certified = rcgen::generate_simple_self_signed(["registry".to_owned()]).unwrap();
     let certificates = certified.cert.pem();
     let keys = Store::Pem { certificates: certificates.clone(), key: Some(certified.signing_key.serialize_pem()) };
@@ -266,6 +266,13 @@ async fn https_checks_the_name_in_the_certificate() {
     let refused = shown(&mut trusting("https://other"), Part::Value, ORDER).await;
     assert!(refused.contains("does not answer") && servers.requests.lock().is_empty(), "{refused}");
     assert_eq!(shown(&mut trusting("https://registry"), Part::Value, ORDER).await, ORDER_JSON);
+
+    // The registry of the same process has a local address.
+    let trust = Some(Store::Pem { certificates, key: None });
+    let tls = ClientTls::new(&TlsOptions { trust, checks_host_name: false, ..TlsOptions::default() }).unwrap();
+    let offload = world(1, SimulatedDisk::new(1)).offload;
+    let own = Registry::own("https://localhost", Some(tls), &(servers as _), &offload).unwrap();
+    assert!(Arc::new(own).client(Owner::default(), None).subjects().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::path::PathBuf;
 
-use dohle_tls::{ServerTls, Store, TlsOptions};
+use dohle_tls::{ClientTls, ServerTls, Store, TlsOptions};
 
 /// The property with the path of the key store, without the prefix of its server.
 pub const KEY_STORE: &str = "ssl.keystore.location";
@@ -80,4 +81,20 @@ pub fn server_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<Server
         None if password.or(key_password).is_some() => Err("it is missing, but a password is set".to_owned()),
         None => Ok(None),
     }
+}
+
+/// TLS for a client in the same process as the server with these properties. It trusts the certificates that the key
+/// store has now, and ignores their host names, which rarely include a local address. `None` without a store. Blocks.
+///
+/// # Errors
+/// As for [`server_tls`].
+pub fn own_client_tls(text: &dyn Fn(&str) -> Option<String>) -> Result<Option<ClientTls>, String> {
+    let Some(mut path) = text(KEY_STORE).map(PathBuf::from) else { return Ok(None) };
+    if path.is_dir() {
+        let [_, certificates] = Store::FILES_IN_FOLDER;
+        path.push(certificates);
+    }
+    let trust = Some(Store::File { path, password: text("ssl.keystore.password") });
+    let options = TlsOptions { trust, checks_host_name: false, ..TlsOptions::default() };
+    ClientTls::new(&options).map(Some).map_err(|error| error.to_string())
 }

@@ -65,17 +65,24 @@ async fn encode(
     [subject, version, message]: [Option<&str>; 3],
     json: String,
 ) -> Result<(Vec<u8>, String), PageError> {
-    let subject = subject.map_or_else(|| topic_subject(request, part), str::to_owned);
+    let of_topic = topic_subject(request, part);
+    let subject = subject.unwrap_or(&of_topic).to_owned();
     let wanted = parse_version(version.unwrap_or("latest"))?;
     let message = message.map(str::to_owned);
     let encoding = with_registry(request, |client| async move {
         let version = existing(&client, &subject, wanted).await?;
         let fetched = client.fetch_version(&subject, &version).await?;
         let name = format!("version {} of the subject \"{subject}\"", version.number);
-        match fetched.schema.encode(version.id, &json, message.as_deref()) {
-            Ok(bytes) => Ok((bytes, name)),
-            Err(error) => Err(PageError::invalid(format!("The {part} does not fit {name}: {error}."))),
+        let encoded = fetched.schema.encode(version.id, &json, message.as_deref());
+        let bytes = encoded.map_err(|error| PageError::invalid(format!("The {part} does not fit {name}: {error}.")))?;
+        if subject != of_topic && !client.is_found_by_id(&of_topic, &version).await? {
+            return Err(PageError::invalid(format!(
+                "Consumers of this topic would not take the id {} for {name}, because each context counts its own ids. \
+                 Choose a subject in the context of \"{of_topic}\".",
+                version.id
+            )));
         }
+        Ok((bytes, name))
     });
     encoding.await
 }

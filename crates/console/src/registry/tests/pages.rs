@@ -105,6 +105,7 @@ async fn json_that_does_not_fit_its_schema_comes_back_with_the_reason() {
         ("value-format=schema&value-version=1&value={}", 400, &["version 1 of", "count", "value=\"1\""]),
         ("key-format=schema&key={}", 404, &["not written", "no subject &quot;orders-key&quot;"]),
         ("key-format=schema&key-subject=names&key=[1]", 400, &["#/0 must have the type string"]),
+        ("value-format=schema&value-subject=:.other:count&value=1", 400, &["not written", "would not take the id 1"]),
         ("value-subject=names&value=[]", 400, &["Empty these fields"]),
     ] {
         site.expect("POST /topics/orders/produce", form, status, parts).await;

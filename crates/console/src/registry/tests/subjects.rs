@@ -35,6 +35,11 @@ pub(super) fn answer(path: &str) -> Option<(u16, String)> {
             let schema = json!({"items": {"$ref": "name.json"}}).to_string();
             json!({"version": 1, "id": 7, "schemaType": "JSON", "schema": schema, "references": references})
         }
+        // In the default context, this id means an order.
+        "/subjects/%3A.other%3Acount/versions/latest" => json!({"version": 1, "id": 1, "schema": "\"int\""}),
+        "/subjects/count/versions/latest" | "/schemas/ids/50" => json!({"version": 1, "id": 50, "schema": "\"int\""}),
+        "/subjects/%3A.%3A../versions" => json!([7]),
+        "/subjects/%3A.%3A./versions" => json!([8]),
         "/subjects/name/versions/1" => json!({"schemaType": "JSON", "schema": r#"{"type":"string"}"#}),
         "/config" => json!({"compatibilityLevel": "FULL_TRANSITIVE"}),
         "/mode/orders-value?defaultToGlobal=true" => json!({"mode": "READONLY"}),
@@ -75,9 +80,25 @@ async fn the_latest_version_is_asked_for_each_time_and_encodes_with_its_referenc
 async fn a_subject_cannot_name_another_route() {
     let servers: Arc<Servers> = Arc::default();
     let client = client(&servers, &[("url", "http://registry")]);
-    for subject in ["", ".", "..", "../config?a"] {
+    for subject in ["", "../config?a"] {
         assert!(client.versions(subject).await.unwrap().is_none());
     }
     let requests = servers.requests.lock();
     assert!(matches!(&requests[..], [only] if only.contains(" /subjects/..%2Fconfig%3Fa/versions ")), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subject_of_dots_is_named_with_its_context() {
+    let client = client(&Arc::default(), &[("url", "http://registry")]);
+    assert_eq!(client.versions("..").await.unwrap(), Some(vec![7]));
+    assert_eq!(client.versions(".").await.unwrap(), Some(vec![8]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn consumers_find_the_id_of_another_subject_only_in_their_own_context() {
+    let client = client(&Arc::default(), &[("url", "http://registry")]);
+    for (subject, is_found) in [("count", true), (":.other:count", false)] {
+        let version = client.version(subject, Version::Latest).await.unwrap().unwrap();
+        assert_eq!(client.is_found_by_id("orders-value", &version).await.unwrap(), is_found);
+    }
 }
