@@ -26,7 +26,7 @@ pub(crate) fn encode(
         None => problem("the schema has no message"),
     };
     let indexes = message_name.map_or(Some(vec![0]), |name| schema.indexes_of(name)).ok_or_else(missing)?;
-    let message = schema.message_at(&indexes).ok_or_else(missing)?;
+    let message = schema.messages_at(&indexes).first().copied().ok_or_else(missing)?;
     Ok((indexes, Encoder { schema }.message(message, json, 0)?))
 }
 

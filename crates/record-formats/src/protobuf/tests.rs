@@ -81,3 +81,21 @@ fn a_refusal_names_the_field() {
         assert!(error.path == path && error.problem.contains(problem), "{error:?}");
     }
 }
+
+#[test]
+fn a_nested_message_behind_a_map_is_found_whether_or_not_the_serializer_counts_its_entry() {
+    let nested = "message A { string a = 1; } message B { int32 b = 1; } message C { int32 c = 2; }";
+    let entry = "message MEntry { option map_entry = true; int32 key = 1; int32 value = 2; } repeated MEntry m = 1;";
+    for map in ["map<int32, int32> m = 1;", entry] {
+        let schema = schema(&format!("syntax = 'proto3'; message Outer {{ {map} {nested} }}"));
+        for (position, bytes, json) in
+            [(0, &b"\x0a\x01x"[..], r#"{"a":"x"}"#), (1, b"\x08\x07", r#"{"b":7}"#), (2, b"\x10\x07", r#"{"c":7}"#)]
+        {
+            for index in [position, position + 1] {
+                let mut output = Output::new(usize::MAX);
+                write(&schema, &[0, index], bytes, &mut output).unwrap();
+                assert_eq!(output.into_text(), json, "{index} in {map}");
+            }
+        }
+    }
+}

@@ -6,17 +6,34 @@ use dohle_schemas::protobuf::wire::{self, Entry, FieldCount, Value};
 use dohle_schemas::protobuf::{Field, Message, Schema, Type, camel_case};
 
 use super::shape::{Shape, is_null, message_of_url};
-use super::wire::is_likely_message;
+use super::wire::{entries, is_likely_message};
 use crate::error::FormatError;
 use crate::output::{DEPTH_MAX, Output, Written, deeper};
 use crate::varint;
 
 const WRONG_TYPE: FormatError = FormatError::Malformed("a field does not have the type that the schema gives it");
+/// A trial shows whether bytes are a message of a type, as far as its text has this length.
+const TRIAL_BYTES_MAX: usize = 64 * 1024;
 
-/// Writes a message whose type is at a path of message indexes in the schema.
+/// Writes a message whose type is at a path of message indexes in the schema. If the path may mean several types, it
+/// takes the first one that the bytes fit.
 pub(crate) fn write(schema: &Schema, indexes: &[usize], bytes: &[u8], output: &mut Output) -> Written {
-    let message =
-        schema.message_at(indexes).ok_or(FormatError::Malformed("the schema has no message with this index"))?;
+    let message = match schema.messages_at(indexes)[..] {
+        [] => return Err(FormatError::Malformed("the schema has no message with this index")),
+        [only] => only,
+        ref all @ [first, ..] => all.iter().copied().find(|message| fits(schema, message, bytes)).unwrap_or(first),
+    };
+    write_as(schema, message, bytes, output)
+}
+
+/// Whether a type has all fields of the bytes, and can read them.
+fn fits(schema: &Schema, message: &Message, bytes: &[u8]) -> bool {
+    let is_known = |(number, _): &Entry<'_>| message.field(*number).is_some();
+    let trial = || write_as(schema, message, bytes, &mut Output::new(TRIAL_BYTES_MAX));
+    entries(bytes).is_ok_and(|all| all.iter().all(is_known)) && matches!(trial(), Ok(()) | Err(FormatError::TooLong))
+}
+
+fn write_as(schema: &Schema, message: &Message, bytes: &[u8], output: &mut Output) -> Written {
     let mut field_count = FieldCount::default();
     let entries = wire::entries(bytes, &mut field_count)?;
     Writer { schema, output, field_count }.message(message, entries, 0)

@@ -4,13 +4,19 @@ use super::model::{Message, OWN_FILE, Schema, Scope};
 use super::names::joined;
 
 impl Schema {
-    /// The message at a path of message indexes.
-    ///
-    /// Serializers disagree on whether the entry of a `map<>` in a text counts. It only does if the path leads nowhere
-    /// without it.
+    /// The messages that a path of message indexes may mean. Serializers disagree on whether the entry of a map
+    /// counts. The first message is that of Java's, which counts what the text declares. The others count in the
+    /// descriptor, where each `map<>` has an entry, or in a normalized text, where none has.
     #[must_use]
-    pub fn message_at(&self, indexes: &[usize]) -> Option<&Message> {
-        self.follow(indexes, |message| !message.is_implicit).or_else(|| self.follow(indexes, |_| true))
+    pub fn messages_at(&self, indexes: &[usize]) -> Vec<&Message> {
+        let ways: [fn(&Message) -> bool; 3] = [|it| !it.is_implicit, |_| true, |it| !it.is_map_entry];
+        let mut found: Vec<&Message> = Vec::new();
+        for message in ways.into_iter().filter_map(|counts| self.follow(indexes, counts)) {
+            if !message.is_map_entry && !found.iter().any(|other| other.full_name == message.full_name) {
+                found.push(message);
+            }
+        }
+        found
     }
 
     fn follow(&self, indexes: &[usize], counts: fn(&Message) -> bool) -> Option<&Message> {
@@ -22,7 +28,8 @@ impl Schema {
         found
     }
 
-    /// The [message indexes](Self::message_at) of a message in the schema's own file. The name may lack the package.
+    /// The [message indexes](Self::messages_at) of a message in the schema's own file, as Java counts them. The name
+    /// may lack the package.
     #[must_use]
     pub fn indexes_of(&self, name: &str) -> Option<Vec<usize>> {
         let file = &self.files[OWN_FILE];
