@@ -1,36 +1,22 @@
-//! The integers and lengths that Avro and Protobuf have in common. Each function advances its input.
+//! The integers and lengths that Avro and Protobuf have in common. Each reader advances its input.
+
+pub(crate) use dohle_schemas::protobuf::wire::fixed;
+use dohle_schemas::protobuf::wire::{self, Value};
 
 use crate::error::FormatError;
 
-/// Reads an integer of up to 64 bits, 7 in each byte.
-pub(crate) fn unsigned(input: &mut &[u8]) -> Result<u64, FormatError> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let [byte] = fixed(input)?;
-        if shift == 63 && byte > 1 {
-            break;
-        }
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(FormatError::Malformed("an integer has more than 64 bits"))
-}
-
 /// Reads an integer whose lowest bit is its sign.
 pub(crate) fn signed(input: &mut &[u8]) -> Result<i64, FormatError> {
-    unsigned(input).map(from_zigzag)
+    Ok(from_zigzag(wire::varint(input)?))
 }
 
 pub(crate) fn from_zigzag(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
-pub(crate) fn fixed<const SIZE: usize>(input: &mut &[u8]) -> Result<[u8; SIZE], FormatError> {
-    let (bytes, rest) = input.split_first_chunk().ok_or(FormatError::Short)?;
-    *input = rest;
-    Ok(*bytes)
+/// Appends an integer with its sign in the lowest bit.
+pub(crate) fn push_signed(bytes: &mut Vec<u8>, value: i64) {
+    wire::put_untagged(bytes, Value::Varint(((value << 1) ^ (value >> 63)).cast_unsigned()));
 }
 
 pub(crate) fn take<'a>(input: &mut &'a [u8], length: impl TryInto<usize>) -> Result<&'a [u8], FormatError> {

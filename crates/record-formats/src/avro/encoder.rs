@@ -13,6 +13,7 @@ use super::decimal;
 use super::presentation::{Presentation, Schema};
 use crate::error::EncodeError;
 use crate::output::DEPTH_MAX;
+use crate::varint::push_signed;
 
 /// Defaults can contain further defaults, so a short text can stand for any number of values and bytes.
 const STEPS_MAX: usize = 5_000_000;
@@ -30,16 +31,6 @@ pub(crate) fn encode(schema: &Schema, json: &Json) -> Result<Vec<u8>, EncodeErro
         Ok(()) => Ok(encoder.bytes),
         Err(problem) => Err(EncodeError { path: path_text(&encoder.path), problem }),
     }
-}
-
-/// Appends an integer with its sign in the lowest bit, and 7 bits in each byte.
-fn push_long(bytes: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        bytes.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest as u8);
 }
 
 /// The error is the problem. The encoder's path then stays at its place.
@@ -77,7 +68,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn count(&mut self, count: usize) {
-        push_long(&mut self.bytes, count as i64);
+        push_signed(&mut self.bytes, count as i64);
     }
 
     fn with_length(&mut self, bytes: &[u8]) {
@@ -104,7 +95,7 @@ impl<'a> Encoder<'a> {
         match (kind, json) {
             (Type::Null, Json::Null) => {}
             (Type::Boolean, Json::Bool(value)) => self.bytes.push(u8::from(*value)),
-            (Type::Int | Type::Long, _) => push_long(&mut self.bytes, integer(kind, presentation, json)?),
+            (Type::Int | Type::Long, _) => push_signed(&mut self.bytes, integer(kind, presentation, json)?),
             (Type::Float, _) => self.bytes.extend(floating(json, f32::is_finite)?.to_le_bytes()),
             (Type::Double, _) => self.bytes.extend(floating(json, f64::is_finite)?.to_le_bytes()),
             (Type::String | Type::Enum(_), Json::String(text)) => self.text(kind, text)?,
@@ -213,7 +204,7 @@ impl<'a> Encoder<'a> {
         match (kind, default) {
             (_, DefaultValue::Null) => {}
             (_, DefaultValue::Boolean(value)) => self.bytes.push(u8::from(*value)),
-            (_, DefaultValue::Integer(value)) => push_long(&mut self.bytes, *value),
+            (_, DefaultValue::Integer(value)) => push_signed(&mut self.bytes, *value),
             (_, DefaultValue::Float(value)) => self.bytes.extend(value.to_le_bytes()),
             (Type::Double, DefaultValue::Double(value)) => self.bytes.extend(value.to_le_bytes()),
             (Type::Bytes | Type::Fixed(_), DefaultValue::Text(text)) => {

@@ -12,23 +12,25 @@ use crate::{Effort, Incompatibility, TooComplex};
 /// How many missing symbols a message names.
 const SYMBOLS_SHOWN_MAX: usize = 10;
 
-pub(super) fn incompatibilities(
-    reader: &Schema,
-    writer: &Schema,
-    effort: &mut Effort,
-) -> Result<Vec<Incompatibility>, TooComplex> {
-    let mut comparison = Comparison {
-        reader,
-        writer,
-        effort,
-        verdicts: HashMap::new(),
-        failed: Vec::new(),
-        branches: HashMap::new(),
-        path: vec![names::simple(&reader.definition(reader.root).name)],
-        found: Vec::new(),
-    };
-    comparison.compare(reader.root, writer.root, 0)?;
-    Ok(comparison.found)
+impl Schema {
+    pub(crate) fn incompatibilities(
+        &self,
+        writer: &Self,
+        effort: &mut Effort,
+    ) -> Result<Vec<Incompatibility>, TooComplex> {
+        let mut comparison = Comparison {
+            reader: self,
+            writer,
+            effort,
+            verdicts: HashMap::new(),
+            failed: Vec::new(),
+            branches: HashMap::new(),
+            path: vec![names::simple(&self.definition(self.root).name)],
+            found: Vec::new(),
+        };
+        comparison.compare(self.root, writer.root, 0)?;
+        Ok(comparison.found)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

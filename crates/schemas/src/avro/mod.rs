@@ -15,7 +15,7 @@ mod printer;
 pub use defaults::DefaultValue;
 pub use model::{Declaration, Enum, Field, Record, Type};
 
-use crate::{Effort, Incompatibility, Reference, SchemaError, Strictness, TooComplex};
+use crate::{Reference, SchemaError, Strictness};
 
 /// A schema with its references.
 #[derive(Debug)]
@@ -72,13 +72,5 @@ impl Schema {
 
     pub(crate) fn lookup_text(&self) -> String {
         printer::lookup_text(self)
-    }
-
-    pub(crate) fn incompatibilities(
-        &self,
-        writer: &Self,
-        effort: &mut Effort,
-    ) -> Result<Vec<Incompatibility>, TooComplex> {
-        compatibility::incompatibilities(self, writer, effort)
     }
 }

@@ -114,7 +114,11 @@ fn group<'a>(end_tag: u64, input: &mut &'a [u8], depth: usize, count: &mut Field
     }
 }
 
-fn varint(input: &mut &[u8]) -> Result<u64, WireError> {
+/// Reads an integer of up to 64 bits, 7 in each byte, and advances the input.
+///
+/// # Errors
+/// If the bytes end too early, or hold too many bits.
+pub fn varint(input: &mut &[u8]) -> Result<u64, WireError> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let [byte] = fixed(input)?;
@@ -129,7 +133,11 @@ fn varint(input: &mut &[u8]) -> Result<u64, WireError> {
     Err(WireError::Malformed("an integer has more than 64 bits"))
 }
 
-fn fixed<const SIZE: usize>(input: &mut &[u8]) -> Result<[u8; SIZE], WireError> {
+/// Reads so many bytes, and advances the input.
+///
+/// # Errors
+/// If there are fewer.
+pub fn fixed<const SIZE: usize>(input: &mut &[u8]) -> Result<[u8; SIZE], WireError> {
     let (bytes, rest) = input.split_first_chunk().ok_or(WireError::Short)?;
     *input = rest;
     Ok(*bytes)
