@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::parts::Part;
 use crate::selection::Selection;
+use crate::server::dohle::Dohle;
 use crate::server::peer::Peer;
 
 /// Measures brokers side by side.
@@ -55,6 +56,10 @@ pub(crate) struct RunOptions {
     /// the port to listen on and the folder to use. Can be repeated.
     #[arg(long = "peer", value_name = "NAME=COMMAND")]
     pub(crate) peers: Vec<Peer>,
+    /// Another binary of Dohle to measure, such as the previous release. Unlike a --peer, it also runs the rows with
+    /// clusters and TLS. Can be repeated.
+    #[arg(long = "peer-dohle", value_name = "NAME=FILE", value_parser = Dohle::peer)]
+    pub(crate) other_builds: Vec<Dohle>,
     /// Rows to measure, such as 1,4-7, or names of cases.
     #[arg(long, value_name = "ROWS")]
     pub(crate) rows: Option<Selection>,
@@ -67,8 +72,8 @@ pub(crate) struct RunOptions {
     pub(crate) rounds: Option<NonZeroUsize>,
     /// Time limit for the full form in minutes. Unless time is ample, stable rows lose their third round, and the
     /// README's their sixth and seventh. If the run would still exceed the limit, unstable ones get fewer than five
-    /// rounds and less warming, which the results then say. Rows with real clients, start and failover always get
-    /// five rounds and the others two, even beyond the limit.
+    /// rounds and less warming, which the results then say. The README's rows and those with real clients on one
+    /// node always get five rounds and the others two, even beyond the limit.
     #[arg(long, value_name = "MINUTES", default_value_t = 75)]
     pub(crate) minutes: u64,
     /// Shortens and shrinks all measurements by this factor. A factor below 1 checks that everything works, but its
@@ -120,7 +125,8 @@ pub(crate) struct ReportOptions {
     /// The results to report.
     #[arg(long, value_name = "FILE", default_value = "target/bench/results.json")]
     pub(crate) results: PathBuf,
-    /// Results of a later run on the same machine with some of the rows. Can be repeated.
+    /// Results of a later run with some of the rows, which may be of another machine or build. The figures of
+    /// additional peers are left out. Can be repeated.
     #[arg(long, value_name = "FILE")]
     pub(crate) add: Vec<PathBuf>,
     /// Folder in which to write benchmarks.md and the subfolder benchmarks with all figures, the charts and the

@@ -12,7 +12,7 @@ use crate::rounds::{TimeLeft, need, required};
 use crate::rows::Case;
 use crate::rows::spec::{Sample, Spec};
 use crate::session::{Conditions, Slot, mixed_load_seconds};
-use crate::steadiness::{WarmUp, count_first_round_as_warming, passes_min, still_warming};
+use crate::steadiness::{WarmUp, count_first_round_as_warming, is_compiling, passes_min, still_warming};
 
 const FAILURES_MAX: usize = 2;
 /// Approximate time to start Kafka on a new folder.
@@ -229,20 +229,22 @@ impl<'a> Measuring<'a> {
         Ok(())
     }
 
-    /// Repeats the case until its cost is steady.
+    /// Repeats the case until its cost is steady, and the server has nearly stopped compiling.
     fn warm(&self, case: &dyn Case, spec: &Spec, entrant: &Entrant) -> Result<WarmUp> {
-        let (mut warm_up, began) = (WarmUp::default(), Instant::now());
+        let (mut warm_up, mut compiles, began) = (WarmUp::default(), false, Instant::now());
         for pass in 0.. {
             let usual = spec.warming_seconds * self.conditions.scale;
             let patience = (WARMING_PATIENCE * usual).max(PATIENCE_SECONDS_MIN * self.conditions.scale);
             let is_late = warm_up.seconds >= patience
                 || warm_up.seconds >= usual && !self.may_warm_longer(spec, spec.seconds * self.conditions.scale);
-            if warm_up.steady || is_late && pass >= passes_min(spec) {
+            if warm_up.steady && !compiles || is_late && pass >= passes_min(spec) {
                 break;
             }
             self.progress.show(&format!("row {} {}, warming {}", spec.row, spec.name, entrant.name));
             Slot::await_idle(self.conditions)?;
-            warm_up.record(spec, &case.measure(&self.slots[entrant.slot].context(self.conditions)?)?);
+            let sample = case.measure(&self.slots[entrant.slot].context(self.conditions)?)?;
+            warm_up.record(spec, &sample);
+            compiles = is_compiling(&sample);
             warm_up.seconds = began.elapsed().as_secs_f64();
         }
         Ok(warm_up)

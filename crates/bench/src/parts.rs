@@ -5,14 +5,14 @@ use clap::ValueEnum;
 /// A part. They run in this order: the README's rows come first, and neighbors share their warm servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Part {
+    /// Java producers and a group on three nodes, and raw requests.
+    Cluster,
     /// Three nodes with TLS and 6,000 partitions, of which few are busy.
-    Production,
+    Idle,
     /// Kafka's Java tools and librdkafka, on one node.
     Clients,
     /// Start, idling and shutdown, and a cluster for one test.
     Start,
-    /// The same clients and raw requests, on three nodes.
-    Cluster,
     /// A leader is killed.
     Failover,
     /// Raw produce requests.
@@ -35,11 +35,11 @@ impl Part {
     /// The rows of the part, in the order in which they run.
     pub(crate) fn rows(self) -> &'static [u32] {
         match self {
-            Self::Production => &[32],
+            // Row 8 restarts a broker, which is cold afterwards.
+            Self::Cluster => &[38, 39, 40, 41, 42, 43, 44, 8],
+            Self::Idle => &[32],
             Self::Clients => &[27, 20],
             Self::Start => &[18, 37],
-            // Row 8 restarts a broker, which is cold afterwards.
-            Self::Cluster => &[28, 29, 8],
             Self::Failover => &[30],
             Self::Produce => &[1, 2, 3, 4, 5, 6, 7, 9],
             Self::Fetch => &[10, 11, 12, 13, 14],

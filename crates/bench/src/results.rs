@@ -68,7 +68,7 @@ impl Build {
     /// Names the binary for readers.
     pub(crate) fn description(self) -> &'static str {
         match self {
-            Self::Dist => "the binary of the packages (`make build`)",
+            Self::Dist => "the binary of the packages",
             Self::Quick => "the binary of `make run`",
             Self::Unknown => "a binary that was given with `--dohle`",
         }
@@ -104,6 +104,9 @@ pub(crate) struct CaseResult {
     /// The binary of that run, if it differs from [`Results::build`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) build: Option<Build>,
+    /// The machine of that run, if it need not be [`Results::machine`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) machine: Option<Facts>,
 }
 
 impl CaseResult {
@@ -116,6 +119,7 @@ impl CaseResult {
             warm_ups: BTreeMap::new(),
             measured: None,
             build: None,
+            machine: None,
         }
     }
 
@@ -135,6 +139,17 @@ impl CaseResult {
         }
         self.failures.extend(other.failures);
         self.warm_ups.extend(other.warm_ups);
+    }
+
+    /// Forgets all servers but these.
+    fn retain_servers(&mut self, servers: &[ServerInfo]) {
+        let is_kept = |name: &String| servers.iter().any(|server| server.name == *name);
+        for round in &mut self.rounds {
+            round.samples.retain(|name, _| is_kept(name));
+            round.idle_before.retain(|name, _| is_kept(name));
+        }
+        self.failures.retain(|name, _| is_kept(name));
+        self.warm_ups.retain(|name, _| is_kept(name));
     }
 
     /// The number of rounds that a server has completed.
@@ -188,6 +203,16 @@ impl Results {
         self.cases.iter().find(|case| case.spec.name == name)
     }
 
+    /// The machine on which a case was measured.
+    pub(crate) fn machine_of<'a>(&'a self, case: &'a CaseResult) -> &'a Facts {
+        case.machine.as_ref().unwrap_or(&self.machine)
+    }
+
+    /// Names the machine and the binary with which a case was measured.
+    pub(crate) fn setup(&self, case: &CaseResult) -> String {
+        format!("{}, {}", self.machine_of(case).short_name(), case.build.unwrap_or(self.build).description())
+    }
+
     /// When the run began, and at which commit.
     pub(crate) fn when(&self) -> String {
         format!("{} UTC, commit {}", self.machine.began, self.machine.commit.as_deref().unwrap_or("unknown"))
@@ -199,15 +224,35 @@ impl Results {
     /// If the run was on another machine, or with another network, page cache, build or scale, or other servers.
     pub(crate) fn add(&mut self, later: Self) -> Result<()> {
         let machine = |results: &Self| (results.machine.processor.clone(), results.machine.cpus);
-        let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
         ensure!(machine(self) == machine(&later), "the rows were measured on another machine: {:?}", later.machine);
         let network = &later.machine.network;
         ensure!(self.machine.network == *network, "the rows were measured with another network: {network}");
         let has_same_cache = self.machine.has_full_page_cache == later.machine.has_full_page_cache;
         ensure!(has_same_cache, "only one of the runs had a full page cache; see --recycle-memory");
+        ensure!(self.build == later.build, "the rows were measured with {}", later.build.description());
+        self.take_cases(later)
+    }
+
+    /// Like [`Self::add`], but also takes the cases of another machine or build, which then name these. Peers that
+    /// only the later run has are left out.
+    ///
+    /// # Errors
+    /// If the runs differ in their scale or in other servers.
+    pub(crate) fn add_of_any_setup(&mut self, mut later: Self) -> Result<()> {
+        let is_known = |server: &ServerInfo| self.servers.iter().any(|known| known.name == server.name);
+        later.servers.retain(|server| server.role != Role::Peer || is_known(server));
+        for case in &mut later.cases {
+            case.build = case.build.or(Some(later.build)).filter(|build| *build != self.build);
+            case.machine.get_or_insert_with(|| later.machine.clone());
+            case.retain_servers(&later.servers);
+        }
+        self.take_cases(later)
+    }
+
+    fn take_cases(&mut self, later: Self) -> Result<()> {
+        let names = |results: &Self| results.servers.iter().map(|server| server.name.clone()).collect::<Vec<_>>();
         let are_same = names(self) == names(&later) && self.kafka_release() == later.kafka_release();
         ensure!(are_same, "the rows were measured with other servers");
-        ensure!(self.build == later.build, "the rows were measured with {}", later.build.description());
         ensure!(!later.quick && later.scale == self.scale, "the rows were measured at another scale");
         let measured = later.when();
         for case in later.cases {
@@ -217,17 +262,6 @@ impl Results {
         }
         self.cases.sort_by_key(|case| case.spec.row);
         Ok(())
-    }
-
-    /// Like [`Self::add`], but also takes the cases of another build, which then name it.
-    ///
-    /// # Errors
-    /// If the runs differ in anything else.
-    pub(crate) fn add_of_any_build(&mut self, mut later: Self) -> Result<()> {
-        for case in &mut later.cases {
-            case.build = case.build.or(Some(later.build)).filter(|build| *build != self.build);
-        }
-        self.add(Self { build: self.build, ..later })
     }
 
     /// Writes the results to a file atomically.
@@ -278,6 +312,17 @@ pub(crate) mod tests {
             change(&mut other);
             assert!(all.add(other).is_err());
         }
+    }
+
+    #[test]
+    fn rows_of_another_setup_lose_their_peers_but_need_the_same_scale() {
+        let (mut all, mut later) = (results(&[(1.0, 2.0, 3.0)]), results(&[(1.0, 1.0, 3.0)]));
+        later.machine.cpus = 64;
+        later.servers.push(ServerInfo { name: "0.2.0".to_owned(), role: Role::Peer, description: String::new() });
+        later.cases[0].rounds[0].samples.insert("0.2.0".to_owned(), Sample::default());
+        assert!(all.add_of_any_setup(Results { scale: 0.1, ..later.clone() }).is_err());
+        all.add_of_any_setup(later).unwrap();
+        assert_eq!((all.machine_of(&all.cases[0]).cpus, all.cases[0].rounds_of("0.2.0")), (64, 0));
     }
 
     /// Creates results for one case with a single lower-is-better metric, with a round for each `(floor, ours, kafka)`.

@@ -168,6 +168,7 @@ fn launchers(options: &RunOptions, kafka: Option<&Kafka>) -> Result<Vec<Box<dyn 
     if let Some(kafka) = kafka.filter(|_| !options.without_kafka) {
         launchers.push(Box::new(kafka.clone()));
     }
+    launchers.extend(options.other_builds.iter().cloned().map(|build| Box::new(build) as Box<dyn Launcher>));
     launchers.extend(options.peers.iter().cloned().map(|peer| Box::new(peer) as Box<dyn Launcher>));
     Ok(launchers)
 }

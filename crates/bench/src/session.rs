@@ -24,6 +24,9 @@ const WARMING_SECONDS: f64 = 18.0;
 const SHORT_WARMING_SECONDS: f64 = 5.0;
 /// The same for a cluster, whose three JVMs compile on the same cores.
 const CLUSTER_WARMING_SECONDS: f64 = 36.0;
+/// For the cluster without TLS. By default, retention would not be checked within a round of row 43.
+const CLUSTER_SETTINGS: &str =
+    "offsets.topic.replication.factor=3\nlog.retention.check.interval.ms=1000\nlog.initial.task.delay.ms=1000";
 /// One port for the server, one for its controller, two for a server started by a case, one for TLS, and those of a
 /// cluster.
 const PORTS_PER_SERVER: u16 = 5 + Cluster::PORTS;
@@ -103,9 +106,8 @@ impl Slot {
         match self.launcher.role() {
             Role::Floor => spec.floor,
             Role::Peer | Role::Kafka if spec.only_dohle || !spec.own_settings.is_empty() => false,
-            // The command of another broker starts a single server with a single listener.
-            Role::Peer => !spec.cluster && !spec.tls && !spec.own_nodes,
-            Role::Ours | Role::Kafka => true,
+            Role::Peer if !self.launcher.is_configurable() => !spec.cluster && !spec.tls && !spec.own_nodes,
+            Role::Ours | Role::Kafka | Role::Peer => true,
         }
     }
 
@@ -123,7 +125,7 @@ impl Slot {
                     &self.cluster_folder(),
                     self.cluster_address,
                     spec.tls,
-                    "",
+                    if spec.tls { "" } else { CLUSTER_SETTINGS },
                 )?);
             }
             return Ok(());

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::results::CaseResult;
+use crate::rows::metrics::COMPILER;
 use crate::rows::spec::{Better, Metric, Sample, Spec};
 use crate::statistics::Summary;
 
@@ -15,6 +16,14 @@ const LATER_GAIN: f64 = 0.1;
 const DISTURBED: f64 = 0.3;
 /// The number of passes that count as recent. One lucky pass must not make all later ones look disturbed.
 const RECENT: usize = 3;
+
+/// A JVM whose compilers take more than this percentage of its CPU time is still getting faster.
+const COMPILING_PERCENT: f64 = 10.0;
+
+/// Whether a pass shows a JVM that is still compiling. Its cost does not show that if it saturates the machine.
+pub(crate) fn is_compiling(sample: &Sample) -> bool {
+    sample.metrics.get(COMPILER).is_some_and(|percent| *percent > COMPILING_PERCENT)
+}
 
 /// The fewest passes that can show a steady cost.
 pub(crate) fn passes_min(spec: &Spec) -> usize {

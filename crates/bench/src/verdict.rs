@@ -2,9 +2,13 @@
 //! unstable figure supports no claim beyond the ends of its spread.
 
 use crate::results::{CaseResult, Results};
+use crate::rows::metrics::machine_idle;
 use crate::rows::spec::{Better, Goal, Metric, Wanted};
 use crate::server::Role;
 use crate::statistics::{ENOUGH_ROUNDS, Summary, rounded};
+
+/// A load that leaves less than this percentage idle saturates the machine. Latency is then the wait for a core.
+const IDLE_PERCENT_MIN: f64 = 20.0;
 
 /// A ratio, or a figure that a goal limits.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -19,12 +23,14 @@ pub(crate) struct Finding {
     pub(crate) is_stable: bool,
     /// Whether the brokers were warm and had enough rounds, so that `low` and `high` may be claimed.
     pub(crate) has_bounds: bool,
+    /// Whether this compares latencies at a load that saturates the machine. Then nothing may be claimed.
+    pub(crate) is_saturated: bool,
 }
 
 impl Finding {
     /// The value, if it may be claimed.
     pub(crate) fn claim(self) -> Option<f64> {
-        self.is_stable.then_some(self.value)
+        (self.is_stable && !self.is_saturated).then_some(self.value)
     }
 }
 
@@ -63,7 +69,12 @@ impl<'a> Judged<'a> {
 
     /// How many times better Dohle is than another server.
     pub(crate) fn times_better(&self, metric: &Metric, than: &str) -> Option<Finding> {
-        self.worse_over_better(metric, than, self.results.server(Role::Ours)?)
+        let ours = self.results.server(Role::Ours)?;
+        // Ratios to peers serve tuning, for which a saturated machine is of interest, too.
+        let is_kafka = self.results.server(Role::Kafka) == Some(than);
+        // In the cases that measure idle time, all milliseconds are latencies.
+        let is_saturated = is_kafka && metric.unit == "ms" && (self.saturates(ours) || self.saturates(than));
+        Some(Finding { is_saturated, ..self.worse_over_better(metric, than, ours)? })
     }
 
     /// How many times better Dohle is than Kafka.
@@ -105,7 +116,7 @@ impl<'a> Judged<'a> {
 
     /// In the case with the same batches, if it is stable: how many times better the floor is than Kafka, and Dohle's
     /// cost relative to the floor.
-    pub(crate) fn with_same_batches(&self) -> Option<(f64, f64)> {
+    fn with_same_batches(&self) -> Option<(f64, f64)> {
         let raw = Self::new(self.results, self.results.case(self.case.spec.same_batches.as_ref()?)?);
         let metric = raw.case.spec.metrics.first()?;
         let (kafka, floor) = (self.results.server(Role::Kafka)?, self.results.server(Role::Floor)?);
@@ -121,7 +132,14 @@ impl<'a> Judged<'a> {
     fn ours(&self, metric: &Metric) -> Option<Finding> {
         let ours = self.case.figures(metric, self.results.server(Role::Ours)?)?;
         let (is_stable, has_bounds) = (self.is_stable(ours), ours.count >= ENOUGH_ROUNDS);
-        Some(Finding { value: rounded(ours.median), low: ours.low, high: ours.high, is_stable, has_bounds })
+        Some(Finding {
+            value: rounded(ours.median),
+            low: ours.low,
+            high: ours.high,
+            is_stable,
+            has_bounds,
+            is_saturated: false,
+        })
     }
 
     /// Returns `one / other` if lower is better, and `other / one` otherwise. Figures that are not positive have no
@@ -139,7 +157,12 @@ impl<'a> Judged<'a> {
             high: above.high / below.low,
             is_stable: are_warm && self.is_stable(one) && self.is_stable(other),
             has_bounds: are_warm && one.count.min(other.count) >= ENOUGH_ROUNDS,
+            is_saturated: false,
         })
+    }
+
+    fn saturates(&self, server: &str) -> bool {
+        self.case.figures(&machine_idle(), server).is_some_and(|idle| idle.median < IDLE_PERCENT_MIN)
     }
 
     fn is_stable(&self, figures: Summary) -> bool {

@@ -10,10 +10,14 @@ use anyhow::Result;
 
 use super::applications::Applications;
 use super::process::{LIMIT, Process};
+use super::traffic::Traffic;
 use crate::server::kafka::{Kafka, STOCK_JVM};
 
 const RUN_TOOLS: &str = include_str!("../../kafka/RunTools.java");
 const APPLICATIONS: &str = include_str!("../../kafka/Applications.java");
+const TRAFFIC: &str = include_str!("../../kafka/Traffic.java");
+/// The second compiler would take a large part of a core from the brokers for many minutes.
+const FIRST_COMPILER_ONLY: &str = "-XX:TieredStopAtLevel=1";
 /// The heap that kafka-producer-perf-test.sh sets. The locale fixes the format of the numbers in the output.
 const JVM: [&str; 4] = ["-Xmx512M", "-XX:+UseG1GC", "-Duser.language=en", "-Duser.country=US"];
 const END_OF_OUTPUT: &str = ".";
@@ -24,6 +28,7 @@ pub(crate) struct JavaTools {
     kafka: Kafka,
     folder: tempfile::TempDir,
     jvm: RefCell<Option<Process>>,
+    traffic: RefCell<Option<Traffic>>,
 }
 
 impl JavaTools {
@@ -32,7 +37,7 @@ impl JavaTools {
     /// # Errors
     /// If no temporary folder can be created.
     pub(crate) fn new(kafka: Kafka) -> Result<Self> {
-        Ok(Self { kafka, folder: tempfile::tempdir()?, jvm: RefCell::new(None) })
+        Ok(Self { kafka, folder: tempfile::tempdir()?, jvm: RefCell::new(None), traffic: RefCell::new(None) })
     }
 
     /// Runs a main class of `org.apache.kafka.tools`, and returns its output. Blanks separate the words of `line`.
@@ -59,8 +64,19 @@ impl JavaTools {
     /// # Errors
     /// If it cannot be started.
     pub(crate) fn applications(&self) -> Result<Applications> {
-        // At their rate, the second compiler would take a large part of a core from the brokers for many minutes.
-        self.start("Applications.java", APPLICATIONS, &["-XX:TieredStopAtLevel=1"]).map(Applications)
+        self.start("Applications.java", APPLICATIONS, &[FIRST_COMPILER_ONLY]).map(Applications)
+    }
+
+    /// Calls `drive` with the JVM for producers and a group, which all calls share.
+    ///
+    /// # Errors
+    /// If the JVM cannot be started, or `drive` fails. The next call then starts a new JVM.
+    pub(crate) fn with_traffic<T>(&self, drive: impl FnOnce(&mut Traffic) -> Result<T>) -> Result<T> {
+        let start = || self.start("Traffic.java", TRAFFIC, &[FIRST_COMPILER_ONLY]).map(Traffic::new);
+        let mut traffic = self.traffic.take().map_or_else(start, Ok)?;
+        let outcome = drive(&mut traffic)?;
+        self.traffic.replace(Some(traffic));
+        Ok(outcome)
     }
 
     /// The command that runs MirrorMaker 2 with this file of properties, and with the heap of its start script.

@@ -5,6 +5,7 @@ pub(crate) mod java;
 pub(crate) mod librdkafka;
 pub(crate) mod output;
 mod process;
+pub(crate) mod traffic;
 
 use std::path::PathBuf;
 

@@ -58,6 +58,12 @@ impl Facts {
             began: first_line(Command::new("date").args(["--utc", "+%Y-%m-%d %H:%M"]), |_| true).unwrap_or_default(),
         }
     }
+
+    /// The processor without its trademark signs, and the number of cores.
+    pub(crate) fn short_name(&self) -> String {
+        let processor = self.processor.replace("(R)", "").replace("(TM)", "").replace(" Processor", "");
+        format!("{processor}, {} cores", self.cpus)
+    }
 }
 
 /// Returns the first line of a program's output that `wanted` accepts, if the program succeeds.

@@ -1,5 +1,6 @@
 //! The machine: prepares it so that figures are comparable, and describes it.
 
+pub(crate) mod compiler;
 pub(crate) mod disk;
 pub(crate) mod facts;
 pub(crate) mod folders;

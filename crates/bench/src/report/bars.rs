@@ -1,8 +1,8 @@
-//! Bar charts of ratios. Each bar goes from 1 to its ratio, with its spread and a mark for its goal.
+//! Bar charts of ratios. Each bar goes from 1 to its ratio, with its spread.
 
 use super::figures::ratio;
 use super::svg::{Anchor, LogScale, Svg};
-use crate::verdict::{Finding, Verdict};
+use crate::verdict::Finding;
 
 const WIDTH: f64 = 1000.0;
 const LABELS: f64 = 500.0;
@@ -11,11 +11,7 @@ const TOP: f64 = 60.0;
 const STEP: f64 = 24.0;
 const BOTTOM: f64 = 40.0;
 const GRID: &str = "#e3e6ea";
-const MET: &str = "#1a7f5a";
-const MET_AT_FLOOR: &str = "#4e6fae";
-const MISSED: &str = "#c8553d";
-const NO_GOAL: &str = "#b4bac2";
-const GOAL: &str = "#1c1e21";
+const BAR: &str = "#9db4dc";
 const SPREAD: &str = "#5f6670";
 
 /// A bar of the chart.
@@ -23,30 +19,16 @@ const SPREAD: &str = "#5f6670";
 pub(super) struct Bar {
     /// The case and the metric.
     pub(super) label: String,
-    /// The length of the bar. An unstable ratio has no bar.
+    /// The length of the bar. A ratio that may not be claimed has no bar.
     pub(super) ratio: Finding,
-    /// The position of the goal, and the verdict on it.
-    pub(super) goal: Option<(f64, Verdict)>,
-}
-
-impl Bar {
-    fn color(&self) -> &'static str {
-        match self.goal {
-            Some((_, Verdict::Met(_))) => MET,
-            Some((_, Verdict::MetAtFloor { .. })) => MET_AT_FLOOR,
-            Some((_, Verdict::Missed(_))) => MISSED,
-            Some((_, Verdict::Unstable | Verdict::NotMeasured)) | None => NO_GOAL,
-        }
-    }
 }
 
 /// Draws the bars on a logarithmic scale.
 pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
     let height = TOP + STEP * bars.len() as f64 + BOTTOM;
     let mut svg = Svg::new(WIDTH, height, title);
-    let stable = || bars.iter().map(|bar| bar.ratio).filter(|ratio| ratio.is_stable);
-    let goals = || bars.iter().filter_map(|bar| Some(bar.goal?.0));
-    let all = || stable().flat_map(|ratio| [ratio.low, ratio.high]).chain(goals());
+    let stable = || bars.iter().map(|bar| bar.ratio).filter(|ratio| ratio.claim().is_some());
+    let all = || stable().flat_map(|ratio| [ratio.low, ratio.high]);
     let low = all().fold(1.0_f64, f64::min).max(0.001) * 0.9;
     let high = all().fold(1.0_f64, f64::max) * 1.1;
     let scale = LogScale::new(low, high, LABELS, WIDTH - FIGURES);
@@ -62,25 +44,12 @@ pub(super) fn bars(title: &str, bars: &[Bar]) -> String {
         svg.text((LABELS - 8.0, y + 13.0), Anchor::End, &bar.label);
         if let Some(value) = bar.ratio.claim() {
             let x = scale.place(value);
-            svg.rectangle(one.min(x), y + 2.0, (x - one).abs().max(1.0), 14.0, bar.color());
+            svg.rectangle(one.min(x), y + 2.0, (x - one).abs().max(1.0), 14.0, BAR);
             svg.line((scale.place(bar.ratio.low), y + 9.0), (scale.place(bar.ratio.high), y + 9.0), SPREAD, 2.0);
-        }
-        if let Some((goal, _)) = bar.goal {
-            let x = scale.place(goal);
-            svg.line((x, y - 1.0), (x, y + 19.0), GOAL, 2.0);
         }
         svg.text((WIDTH - 12.0, y + 13.0), Anchor::End, &ratio(Some(bar.ratio)));
     }
     svg.line((one, TOP - 8.0), (one, end), SPREAD, 1.0);
-    let colors = [
-        ("goal met", MET),
-        ("met at the floor", MET_AT_FLOOR),
-        ("goal missed", MISSED),
-        ("no goal for this ratio", NO_GOAL),
-    ];
-    let used =
-        colors.into_iter().filter(|(_, color)| bars.iter().any(|bar| bar.ratio.is_stable && bar.color() == *color));
-    let legend = used.chain([("goal", GOAL), ("spread", SPREAD)]).map(|(name, color)| (name.to_owned(), color));
-    svg.legend(&legend.collect::<Vec<_>>());
+    svg.legend(&[("spread".to_owned(), SPREAD)]);
     svg.finish()
 }

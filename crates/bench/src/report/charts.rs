@@ -6,7 +6,7 @@ use super::bars::{Bar, bars};
 use super::lines::{Line, Ticks, lines};
 use crate::latencies::CurvePoint;
 use crate::results::{CaseResult, Results};
-use crate::rows::spec::{Metric, Wanted};
+use crate::rows::spec::Metric;
 use crate::server::Role;
 use crate::statistics::Summary;
 use crate::verdict::{Finding, Judged};
@@ -40,29 +40,13 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
     let mut charts = Vec::new();
     for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
         let title = format!("How many times better Dohle is than {}, in the metric beside each bar", server.name);
-        let found = bars_of(
-            results,
-            |judged, metric| judged.times_better(metric, &server.name),
-            |wanted| match wanted {
-                Wanted::TimesKafka(goal) | Wanted::TimesKafkaOrFloor(goal, _) if server.role == Role::Kafka => {
-                    Some(goal)
-                }
-                _ => None,
-            },
-        );
+        let found = bars_of(results, |judged, metric| judged.times_better(metric, &server.name));
         if !found.is_empty() {
             charts.push(Chart::new(format!("vs-{}.svg", server.name), &title, bars(&title, &found)));
         }
     }
     let title = "Dohle's cost relative to the floor, in the metric beside each bar (lower is better)";
-    let found = bars_of(
-        results,
-        |judged, metric| judged.over_floor(metric),
-        |wanted| match wanted {
-            Wanted::WithinFloor(goal) => Some(goal),
-            _ => None,
-        },
-    );
+    let found = bars_of(results, |judged, metric| judged.over_floor(metric));
     if !found.is_empty() {
         charts.push(Chart::new("vs-floor.svg".to_owned(), title, bars(title, &found)));
     }
@@ -71,28 +55,14 @@ pub(super) fn charts(results: &Results) -> Vec<Chart> {
     charts
 }
 
-/// Creates a bar for each goal that `limit` accepts, and for the main metric of a case without such a goal.
-fn bars_of(
-    results: &Results,
-    ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Finding>,
-    limit: impl Fn(Wanted) -> Option<f64>,
-) -> Vec<Bar> {
-    let mut bars = Vec::new();
-    for case in &results.cases {
-        let (spec, judged) = (&case.spec, Judged::new(results, case));
-        let goals = spec
-            .goals
-            .iter()
-            .filter_map(|goal| Some((spec.metric(&goal.metric)?, Some((limit(goal.wanted)?, judged.verdict(goal))))));
-        let mut shown: Vec<_> = goals.collect();
-        if shown.is_empty() {
-            shown.extend(spec.metrics.first().map(|metric| (metric, None)));
-        }
-        bars.extend(shown.into_iter().filter_map(|(metric, goal)| {
-            Some(Bar { label: format!("{}: {}", spec.name, metric.label), ratio: ratio(&judged, metric)?, goal })
-        }));
-    }
-    bars
+/// Creates a bar for the main metric of each case.
+fn bars_of(results: &Results, ratio: impl Fn(&Judged<'_>, &Metric) -> Option<Finding>) -> Vec<Bar> {
+    let bar = |case: &CaseResult| {
+        let metric = case.spec.metrics.first()?;
+        let label = format!("{}: {}", case.spec.name, metric.label);
+        Some(Bar { label, ratio: ratio(&Judged::new(results, case), metric)? })
+    };
+    results.cases.iter().filter_map(bar).collect()
 }
 
 /// Draws the latency distribution of a case: for each server, the median over all rounds.
@@ -209,18 +179,10 @@ mod tests {
         assert_eq!(names(&results), ["vs-kafka.svg", "vs-floor.svg", "case-growth.svg"]);
     }
 
-    const GREEN: &str = "#1a7f5a";
-
     #[test]
-    fn only_a_met_goal_is_green() {
-        let chart = |results: &Results| charts(results).remove(0).svg;
-        assert!(chart(&results(&[(1.0, 1.0, 6.0)])).contains(GREEN));
-        assert!(!chart(&results(&[(1.0, 1.0, 4.0)])).contains(GREEN), "better than Kafka, but not five times");
-        let unstable = chart(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]));
-        assert!(!unstable.contains(GREEN) && unstable.contains(">unstable<") && !unstable.contains("15.0x"));
-        let mut without_goal = results(&[(1.0, 1.0, 6.0)]);
-        without_goal.cases[0].spec.goals.clear();
-        assert!(!chart(&without_goal).contains(GREEN));
+    fn unstable_ratio_is_not_drawn() {
+        let unstable = charts(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)])).remove(0).svg;
+        assert!(unstable.contains(">unstable<") && !unstable.contains("15.0x"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use super::charts::Named;
 use super::{figures, shortfalls, summary};
+use crate::machine::facts::Facts;
 use crate::parts::Part;
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
@@ -21,8 +22,7 @@ pub(super) const DETAILS: &str = "results.md";
 
 /// Generates the first page.
 pub(super) fn comparison(results: &Results) -> String {
-    let summary = summary::summary(results, FOLDER);
-    format!("# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{summary}{}", overview(results))
+    format!("# Benchmarks\n\n{GENERATED}\n\n## How does it compare?\n\n{}{}", summary::page(results), overview(results))
 }
 
 /// Generates the page with all figures.
@@ -31,10 +31,8 @@ pub(super) fn details(results: &Results, charts: &[Named]) -> String {
         "# Benchmark results\n\n{GENERATED}\n\nThis page has all figures behind the [summary](../{FOLDER}.md).\n\n"
     );
     page += &list("Where Kafka is ahead", &shortfalls::behind(results), "No other broker is ahead in any metric.");
-    page += &list("Missed goals", &shortfalls::missed(results), "No goal with stable figures is missed.");
     page += &list("Gaps in the measurement", &shortfalls::doubts(results), "There are none.");
-    page += &goals(results);
-    page += "## Charts\n\n";
+    page += "## Charts\n\nThe section of each case names its machine and its build.\n\n";
     for chart in charts {
         let _ = write!(page, "![{}]({})\n\n", chart.title, chart.file);
     }
@@ -52,15 +50,18 @@ fn overview(results: &Results) -> String {
         1 => format!("- The measurement has [one gap]({page}#gaps-in-the-measurement).\n"),
         count => format!("- The measurement has [{count} gaps]({page}#gaps-in-the-measurement).\n"),
     };
+    let stable = match shortfalls::stably_behind(results) {
+        0 if shortfalls::behind(results).is_empty() => String::new(),
+        0 => ", but only with figures that are unstable".to_owned(),
+        count => format!(", and in {count} of them with stable figures"),
+    };
     format!(
         "\n`make bench` repeats the measurement, with a live Apache Kafka.\n\n\
-         - It has {} cases. In {} of them, [Kafka is ahead]({page}#where-kafka-is-ahead) in at least one metric, by more than 2 %.\n  \
-         In {} of these, that metric is stable.\n\
+         - In {} of the {} cases, [Kafka is ahead]({page}#where-kafka-is-ahead) in some metric by more than 2 %{stable}.\n\
          {gaps}- The [results]({page}#all-figures) show every figure with its spread, [how it is measured]({page}#how-it-is-measured), and\n  \
          [how to run a part alone]({page}#reproducing-the-results).\n",
-        results.cases.len(),
         shortfalls::behind(results).len(),
-        shortfalls::stably_behind(results),
+        results.cases.len(),
     )
 }
 
@@ -72,23 +73,6 @@ fn list(heading: &str, lines: &[String], if_empty: &str) -> String {
 /// The number of rounds of the servers that took part in a case.
 fn rounds(results: &Results, case: &CaseResult) -> String {
     figures::rounds(results.servers.iter().map(|server| case.rounds_of(&server.name)).filter(|count| *count > 0))
-}
-
-fn goals(results: &Results) -> String {
-    let mut text = "## Goals\n\n| Row | Case | Goal | Result | Verdict | Based on |\n".to_owned();
-    text += "| --- | --- | --- | --- | --- | --- |\n";
-    for case in &results.cases {
-        let judged = Judged::new(results, case);
-        for goal in &case.spec.goals {
-            let (word, found) = figures::verdict(&case.spec, goal, judged.verdict(goal));
-            let label = case.spec.metric(&goal.metric).map_or("", |metric| &metric.label);
-            let word = if word == "missed" { "**missed**" } else { word };
-            let (row, name, wanted) = (case.spec.row, &case.spec.name, figures::goal(&case.spec, goal));
-            let _ =
-                writeln!(text, "| {row} | {name} | {label}: {wanted} | {found} | {word} | {} |", rounds(results, case));
-        }
-    }
-    text + "\n"
 }
 
 fn rows(results: &Results) -> String {
@@ -109,7 +93,7 @@ fn rows(results: &Results) -> String {
         for metric in &spec.metrics {
             text += &figure(results, case, metric, &names, &others);
         }
-        let _ = write!(text, "\n{}.", rounds(results, case));
+        let _ = write!(text, "\n{}; {}.", rounds(results, case), results.setup(case));
         for (server, warm_up) in &case.warm_ups {
             let (passes, seconds) = (warm_up.costs.len(), warm_up.seconds);
             let outcome = if warm_up.steady { "steady" } else { "**not seen to be steady**" };
@@ -118,9 +102,6 @@ fn rows(results: &Results) -> String {
         }
         if let Some(measured) = &case.measured {
             let _ = write!(text, " Measured in a run of its own: {measured}.");
-        }
-        if let Some(build) = case.build {
-            let _ = write!(text, " Dohle was {}.", build.description());
         }
         text += "\n\n";
     }
@@ -137,46 +118,40 @@ fn figure(results: &Results, case: &CaseResult, metric: &Metric, names: &[&str],
     format!("| {}{unit} | {} | {floor} |{vs}\n", metric.label, own.join(" | "))
 }
 
+/// Describes each run, and its machine.
 fn conditions(results: &Results) -> String {
-    let machine = &results.machine;
-    let mut text = "## The machine\n\n".to_owned();
-    let _ = writeln!(
-        text,
-        "- {}, {} CPUs, {:.0} GiB",
-        machine.processor,
-        machine.cpus,
-        machine.memory_bytes as f64 / (1_u64 << 30) as f64
-    );
-    let _ = writeln!(text, "- Linux {}, {}", machine.kernel, machine.file_system);
-    let _ = writeln!(text, "- network: {}", machine.network);
-    text += if machine.has_full_page_cache {
-        "- page cache: full\n"
-    } else {
-        "- page cache: not full; free pages were recycled\n"
-    };
-    if let Some(java) = &machine.java {
-        let _ = writeln!(text, "- Java: {java}");
-    }
-    text += "\nWhat was measured together:\n\n";
-    let mut runs: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
+    let mut runs: BTreeMap<Option<&str>, Vec<&CaseResult>> = BTreeMap::new();
     for case in &results.cases {
-        runs.entry(case.measured.as_deref()).or_default().push(&case.spec.name);
+        runs.entry(case.measured.as_deref()).or_default().push(case);
     }
-    for (measured, names) in &runs {
-        let _ = match measured {
-            Some(when) => writeln!(text, "- {when}: {}", names.join(", ")),
-            None => {
-                let which = if runs.len() > 1 { "the cases that are not named below" } else { "all cases" };
-                let end = if results.finished { "" } else { ", interrupted" };
-                writeln!(text, "- {}, {:.0} minutes{end}: {which}", results.when(), results.seconds / 60.0)
-            }
+    let mut text = "## The machines\n\n".to_owned();
+    for (measured, cases) in &runs {
+        let _ = if let Some(when) = measured {
+            let names: Vec<&str> = cases.iter().map(|case| &*case.spec.name).collect();
+            writeln!(text, "- {when}: {}.", names.join(", "))
+        } else {
+            let which = if runs.len() > 1 { "the cases that are not named below" } else { "all cases" };
+            let end = if results.finished { "" } else { ", interrupted" };
+            writeln!(text, "- {}{end}: {which}.", results.when())
         };
+        text += &machine(results.machine_of(cases[0]));
     }
     text += "\nThe servers:\n\n";
     for server in &results.servers {
         let _ = writeln!(text, "- {}: `{}`", server.name, server.description);
     }
     text + "\n"
+}
+
+fn machine(machine: &Facts) -> String {
+    let Facts { kernel, file_system, network, .. } = machine;
+    let gibibytes = machine.memory_bytes as f64 / (1_u64 << 30) as f64;
+    let cache = if machine.has_full_page_cache { "full" } else { "not full; free pages were recycled" };
+    let java = machine.java.as_ref().map_or_else(String::new, |java| format!("  - Java: {java}\n"));
+    format!(
+        "  - {}, {gibibytes:.0} GiB\n  - Linux {kernel}, {file_system}\n  - network: {network}\n  - page cache: {cache}\n{java}",
+        machine.short_name()
+    )
 }
 
 fn parts() -> String {
@@ -196,9 +171,9 @@ mod tests {
     use crate::rows::spec::Sample;
 
     #[test]
-    fn missed_goals_and_better_brokers_are_listed() {
+    fn better_brokers_are_listed_but_goals_are_not() {
         let page = details(&results(&[(1.0, 2.0, 1.0)]), &[]);
-        assert!(page.contains("| 1 | case | CPU: 5x better than Kafka | 0.500x | **missed** | 1 round |"), "{page}");
+        assert!(!page.to_lowercase().contains("goal"), "{page}");
         assert!(page.contains("- Row 1, case: kafka is ahead in CPU (2.00x)."));
         assert!(page.contains("| CPU, us | 1.00 | 2.00 | 1.00 | 2.00x | 0.500x |"));
     }
@@ -209,14 +184,14 @@ mod tests {
         let results = results(&[(1.0, 1.1, 9.0)]);
         let page = details(&results, &charts);
         assert!(page.contains("No other broker is ahead") && page.contains("![t](vs-kafka.svg)"));
-        assert!(comparison(&results).contains("In 0 of them, [Kafka is ahead]"));
+        assert!(comparison(&results).contains("In 0 of the 1 cases, [Kafka is ahead]"));
     }
 
     #[test]
     fn unstable_case_shows_its_spread_and_claims_nothing() {
         let page = details(&results(&[(1.0, 1.0, 10.0), (1.0, 1.0, 20.0)]), &[]);
-        assert!(page.contains("| 15.0~ (10.0 to 20.0) | 1.00x | unstable |\n\n2 rounds."), "{page}");
-        assert!(page.contains("5x better than Kafka | - | unstable |") && !page.contains("15.0x"));
+        assert!(page.contains("| 15.0~ (10.0 to 20.0) | 1.00x | unstable |\n\n2 rounds;"), "{page}");
+        assert!(!page.contains("15.0x"));
     }
 
     #[test]
@@ -232,7 +207,7 @@ mod tests {
         let is_gap = |rounds, headline| {
             let mut results = results(&vec![(1.0, 1.0, 9.0); rounds]);
             results.cases[0].spec.headline = headline;
-            details(&results, &[]).contains("- Row 1, case: it had fewer than the five rounds that its verdicts need.")
+            details(&results, &[]).contains("- Row 1, case: it had fewer than the five rounds that its ratios need.")
         };
         assert_eq!([is_gap(3, true), is_gap(5, true), is_gap(1, false)], [true, false, false]);
     }
@@ -257,8 +232,8 @@ mod tests {
         let unstable = results(&[(1.0, 10.0, 1.0), (1.0, 20.0, 1.0)]);
         let page = details(&unstable, &[]);
         assert!(page.contains("kafka is ahead in CPU (unstable)."), "{page}");
-        assert!(comparison(&unstable).contains("In 0 of these, that metric is stable"));
-        assert!(comparison(&results(&[(1.0, 10.0, 1.0); 2])).contains("In 1 of these, that metric is stable"));
+        assert!(comparison(&unstable).contains("only with figures that are unstable"));
+        assert!(comparison(&results(&[(1.0, 10.0, 1.0); 2])).contains("in 1 of them with stable figures"));
     }
 
     #[test]

@@ -13,6 +13,19 @@ pub(super) fn number(value: f64) -> String {
     format!("{value:.*}", usize::from(decimals(value)))
 }
 
+/// Formats a number with two significant digits, and with commas between the thousands.
+pub(super) fn round_number(value: f64) -> String {
+    if value < 0.0 {
+        return format!("-{}", round_number(-value));
+    }
+    let step = if value == 0.0 { 1.0 } else { 10_f64.powf(value.log10().floor() - 1.0) };
+    let value = (value / step).round() * step;
+    let mut text = format!("{value:.*}", usize::from(decimals(value).saturating_sub(1)));
+    let whole_digits = text.find('.').unwrap_or(text.len());
+    (1..whole_digits).rev().skip(2).step_by(3).for_each(|place| text.insert(place, ','));
+    text
+}
+
 /// Formats a median, with a `~` if it is unstable, or a dash if there is none.
 pub(super) fn median(summary: Option<Summary>) -> String {
     let Some(summary) = summary else { return "-".to_owned() };
@@ -31,11 +44,13 @@ pub(super) fn with_spread(summary: Option<Summary>) -> String {
 
 /// Formats a ratio, if it may be claimed.
 pub(super) fn ratio(finding: Option<Finding>) -> String {
-    match finding.map(Finding::claim) {
-        None => "-".to_owned(),
-        Some(None) => "unstable".to_owned(),
-        Some(Some(value)) => format!("{}x", number(value)),
-    }
+    let Some(finding) = finding else { return "-".to_owned() };
+    finding.claim().map_or_else(|| reason_for_no_claim(finding).to_owned(), |value| format!("{}x", number(value)))
+}
+
+/// Why a ratio may not be claimed.
+pub(super) fn reason_for_no_claim(finding: Finding) -> &'static str {
+    if finding.is_saturated { "saturated" } else { "unstable" }
 }
 
 /// Whether Dohle's improvement over another broker means that the other one is ahead.
@@ -47,9 +62,10 @@ pub(super) fn is_behind(times_better: Finding) -> bool {
 pub(super) fn comparison(times_better: Option<Finding>) -> String {
     match times_better {
         None => "not compared".to_owned(),
+        Some(finding) if finding.is_saturated => reason_for_no_claim(finding).to_owned(),
         Some(finding) if !finding.is_stable => smallest_ratio(finding),
-        Some(finding) if is_behind(finding) => format!("{}x worse", number(1.0 / finding.value)),
-        Some(finding) if finding.value > PAR => format!("{}x better", number(finding.value)),
+        Some(finding) if is_behind(finding) => format!("{}x worse", round_number(1.0 / finding.value)),
+        Some(finding) if finding.value > PAR => format!("{}x better", round_number(finding.value)),
         Some(_) => "on a par".to_owned(),
     }
 }
@@ -58,8 +74,12 @@ pub(super) fn comparison(times_better: Option<Finding>) -> String {
 fn smallest_ratio(Finding { low, high, has_bounds, .. }: Finding) -> String {
     let (times, word) = if low > 1.0 { (low, "better") } else { (1.0 / high, "worse") };
     // Rounded down, because it is a lower bound.
-    let times = (times * 10.0).floor() / 10.0;
-    if has_bounds && times > PAR { format!("at least {times:.1}x {word}") } else { "unstable: no claim".to_owned() }
+    let (times, decimals) = if times < 10.0 { ((times * 10.0).floor() / 10.0, 1) } else { (times.floor(), 0) };
+    if has_bounds && times > PAR {
+        format!("at least {times:.decimals$}x {word}")
+    } else {
+        "unstable: no claim".to_owned()
+    }
 }
 
 /// Formats the numbers of rounds of several servers or cases.
@@ -127,14 +147,21 @@ mod tests {
     }
 
     #[test]
+    fn round_numbers_have_two_digits() {
+        let values = [0.0, 0.0578, 0.996, 9.13, 272.0, 3945.0, 316_957.0, 1_260_000.0, -5432.0];
+        let expected = ["0", "0.058", "1.0", "9.1", "270", "3,900", "320,000", "1,300,000", "-5,400"];
+        assert_eq!(values.map(round_number), expected);
+    }
+
+    #[test]
     fn unstable_figures_are_marked() {
         assert_eq!(median(Summary::of([1.0, 1.0, 1.0])), "1.00");
         assert_eq!(median(Summary::of([1.0, 2.0, 3.0])), "2.00~");
         assert_eq!(with_spread(Summary::of([1.0, 2.0, 3.0])), "2.00~ (1.00 to 3.00)");
-        assert_eq!(
-            ratio(Some(Finding { value: 2.0, low: 1.0, high: 3.0, is_stable: false, has_bounds: true })),
-            "unstable"
-        );
+        let unstable =
+            Finding { value: 2.0, low: 1.0, high: 3.0, is_stable: false, has_bounds: true, is_saturated: false };
+        assert_eq!(ratio(Some(unstable)), "unstable");
+        assert_eq!(ratio(Some(Finding { is_stable: true, is_saturated: true, ..unstable })), "saturated");
         assert_eq!(ratio(None), "-");
     }
 }

@@ -5,7 +5,6 @@ mod charts;
 mod document;
 mod figures;
 mod lines;
-mod picture;
 mod shortfalls;
 mod summary;
 mod svg;
@@ -40,7 +39,7 @@ pub(crate) fn show(results: &Results, out: &Path) -> Result<()> {
 pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let mut results = Results::load(&options.results)?;
     for later in &options.add {
-        results.add_of_any_build(Results::load(later)?).with_context(|| later.display().to_string())?;
+        results.add_of_any_setup(Results::load(later)?).with_context(|| later.display().to_string())?;
     }
     let samples = serde_json::to_string(&results)? + "\n";
     note_missing_cases(&mut results);
@@ -53,7 +52,6 @@ pub(crate) fn write(options: &ReportOptions) -> Result<()> {
     let charts = write_charts(&results, &folder)?;
     let files = [
         (folder.join(RESULTS), samples),
-        (folder.join(picture::FILE), picture::picture(&results)),
         (folder.join(document::DETAILS), document::details(&results, &charts)),
         (folder.with_extension("md"), document::comparison(&results)),
     ];

@@ -4,15 +4,15 @@ use super::figures::{self, number};
 use crate::results::{CaseResult, Results};
 use crate::rounds::{Need, need};
 use crate::server::Role;
-use crate::verdict::{Judged, Verdict};
+use crate::verdict::{Finding, Judged};
 
-/// A line for each case and other broker that is ahead in some metric, whether that has a goal or not. Unstable figures
+/// A line for each case and other broker that is ahead in some metric, whichever that is. Unstable figures
 /// are named too, because to drop them would favor Dohle.
 pub(super) fn behind(results: &Results) -> Vec<String> {
     let line = |lead: Lead<'_>| {
-        let metrics = lead.metrics.iter().map(|(label, claim)| match claim {
+        let metrics = lead.metrics.iter().map(|(label, times)| match times.claim() {
             Some(times) => format!("{label} ({}x)", number(1.0 / times)),
-            None => format!("{label} (unstable)"),
+            None => format!("{label} ({})", figures::reason_for_no_claim(*times)),
         });
         format!("{}: {} is ahead in {}.", title(lead.case), lead.server, metrics.collect::<Vec<_>>().join("; "))
     };
@@ -21,15 +21,15 @@ pub(super) fn behind(results: &Results) -> Vec<String> {
 
 /// The number of lines of [`behind`] that rest on a stable figure.
 pub(super) fn stably_behind(results: &Results) -> usize {
-    leads(results).iter().filter(|lead| lead.metrics.iter().any(|(_, claim)| claim.is_some())).count()
+    leads(results).iter().filter(|lead| lead.metrics.iter().any(|(_, times)| times.is_stable)).count()
 }
 
 /// Another broker's lead in a case.
 struct Lead<'a> {
     case: &'a CaseResult,
     server: &'a str,
-    /// The label of each metric in which it is ahead, and Dohle's improvement over it if that is stable.
-    metrics: Vec<(&'a str, Option<f64>)>,
+    /// The label of each metric in which it is ahead, and Dohle's improvement over it.
+    metrics: Vec<(&'a str, Finding)>,
 }
 
 fn leads(results: &Results) -> Vec<Lead<'_>> {
@@ -38,7 +38,7 @@ fn leads(results: &Results) -> Vec<Lead<'_>> {
         for server in results.servers.iter().filter(|server| matches!(server.role, Role::Kafka | Role::Peer)) {
             let metrics = case.spec.metrics.iter().filter_map(|metric| {
                 let times = Judged::new(results, case).times_better(metric, &server.name);
-                Some((&*metric.label, times.filter(|times| figures::is_behind(*times))?.claim()))
+                Some((&*metric.label, times.filter(|times| figures::is_behind(*times))?))
             });
             leads.push(Lead { case, server: &server.name, metrics: metrics.collect() });
         }
@@ -47,29 +47,7 @@ fn leads(results: &Results) -> Vec<Lead<'_>> {
     leads
 }
 
-/// A line for each missed goal.
-pub(super) fn missed(results: &Results) -> Vec<String> {
-    let mut lines = Vec::new();
-    for case in &results.cases {
-        let (spec, judged) = (&case.spec, Judged::new(results, case));
-        for goal in &spec.goals {
-            let verdict @ Verdict::Missed(_) = judged.verdict(goal) else { continue };
-            let label = spec.metric(&goal.metric).map_or("", |metric| &metric.label);
-            let (found, wanted) = (figures::verdict(spec, goal, verdict).1, figures::goal(spec, goal));
-            let raw = spec.same_batches.as_ref().zip(judged.with_same_batches()).map(|(name, (floor, ours))| {
-                format!(
-                    " In {name}, the floor reaches {}x, and Dohle costs {}x the floor.",
-                    number(floor),
-                    number(ours)
-                )
-            });
-            lines.push(format!("{}, {label}: {found}; the goal is {wanted}.{}", title(case), raw.unwrap_or_default()));
-        }
-    }
-    lines
-}
-
-/// A line for each failure, each broker that did not become steady, each case with too few rounds for a verdict, and
+/// A line for each failure, each broker that did not become steady, each case with too few rounds for a ratio, and
 /// each case that was not measured.
 pub(super) fn doubts(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
@@ -83,7 +61,7 @@ pub(super) fn doubts(results: &Results) -> Vec<String> {
             results.servers.iter().map(|server| server.name.as_str()).filter(|name| case.rounds_of(name) > 0);
         let gap = match need(case, &measured.collect::<Vec<_>>()) {
             Need::Unstable => "it is unstable and had fewer than five rounds",
-            Need::Required if case.spec.headline => "it had fewer than the five rounds that its verdicts need",
+            Need::Required if case.spec.headline => "it had fewer than the five rounds that its ratios need",
             Need::Required | Need::Wanted | Need::None => continue,
         };
         lines.push(format!("{}: {gap}. `--rows {}` repeats it.", title(case), case.spec.name));

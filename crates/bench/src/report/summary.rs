@@ -1,13 +1,11 @@
-//! The short answer to how Dohle compares with Kafka: a picture and a table of the headlines, and how it was measured.
+//! The short answer to how Dohle compares with Kafka: tables with rounded figures, and where they were measured.
 
-use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result};
 
-use super::figures::{self, number};
-use super::picture;
-use crate::headlines::{HEADLINES, Headline, LOADS};
+use super::figures::{self, round_number};
+use crate::headlines::{FURTHER_LINES, HEADLINES, Headline};
 use crate::results::{CaseResult, Results};
 use crate::rows::spec::Metric;
 use crate::server::Role;
@@ -16,16 +14,21 @@ use crate::verdict::Judged;
 
 const BEGIN: &str = "<!-- benchmark: begin -->";
 const END: &str = "<!-- benchmark: end -->";
+const LOADS: &str = "\
+    Clusters have three nodes, three replicas and `acks=all`. The busy one has Java clients and records of 1 KiB.\n\
+    CPU and memory are those of all nodes. Kafka has its default heap and session timeout.";
+const DETAILS: &str = "\
+    - The load of 10,000 records/s has one Java producer without keys, 16 partitions and one group.\n  \
+    Full speed with keys has four producers and 100 partitions.\n\
+    - Latency runs from the planned time of sending to the consumer. Brokers do not wait for the disk unless a line says so.\n\
+    - The mostly idle cluster has TLS, and gets 20 records a second. It shows what partitions cost.\n\
+    - The killed leader is not the controller, and Kafka's pause is its default `broker.session.timeout.ms`.\n\
+    - A start lasts until the first acknowledged record. Except for start and failover, Kafka is warmed with each load.\n\
+    - A figure is the median of its rounds, or their range if they spread by more than a fifth. Then the closest ends are compared.\n";
 
-/// The picture, the table and the sentences below it. `folder` is the way from the page to the picture.
-pub(super) fn summary(results: &Results, folder: &str) -> String {
-    let mut text = format!("![{}]({folder}/{})\n\n", picture::TITLE, picture::FILE);
-    let _ = writeln!(text, "| | Dohle | {} | Dohle is |\n| --- | --: | --: | --: |", results.kafka_release());
-    for line in HEADLINES {
-        let cells = cells(results, line).unwrap_or_else(|| "- | - | not measured".to_owned());
-        let _ = writeln!(text, "| {} | {cells} |", line.label);
-    }
-    format!("{text}\n{LOADS}\n\n{}", conditions(results))
+/// The table of the first page, with further lines and with details.
+pub(super) fn page(results: &Results) -> String {
+    format!("{}\n{DETAILS}", table(results, &[&HEADLINES[..], &FURTHER_LINES].concat()))
 }
 
 /// Replaces what stands between the markers of a README.
@@ -35,27 +38,57 @@ pub(super) fn summary(results: &Results, folder: &str) -> String {
 pub(super) fn into_readme(readme: &str, results: &Results) -> Result<String> {
     let (before, rest) = readme.split_once(BEGIN).with_context(|| format!("there is no line {BEGIN}"))?;
     let (_, after) = rest.split_once(END).with_context(|| format!("there is no line {END} after {BEGIN}"))?;
-    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", summary(results, "docs/benchmarks")))
+    Ok(format!("{before}{BEGIN}\n\n{}\n{END}{after}", table(results, &HEADLINES)))
 }
 
-fn cells(results: &Results, line: Headline) -> Option<String> {
-    let case = results.case(line.case)?;
-    let metric = case.spec.metric(line.metric)?;
-    let figure = |role| {
-        let found = results.server(role).and_then(|server| case.figures(metric, server));
-        found.map_or_else(|| "-".to_owned(), |found| figure(found, metric))
-    };
-    let comparison = figures::comparison(Judged::new(results, case).times_kafka(metric));
-    let mark = if is_warm(case) { "" } else { " †" };
-    Some(format!("{} | {}{mark} | {comparison}", figure(Role::Ours), figure(Role::Kafka)))
+/// The lines that were measured, and what a reader needs to judge them. The page with all figures names missing cases.
+fn table(results: &Results, lines: &[Headline]) -> String {
+    let mut text =
+        format!("| | Dohle | {} | Dohle is | Setup |\n| --- | --: | --: | --: | :-: |\n", results.kafka_release());
+    let (mut setups, mut has_saturated, mut has_cold) = (Vec::new(), false, false);
+    for line in lines {
+        let Some(case) = results.case(line.case) else { continue };
+        let Some(metric) = case.spec.metric(line.metric) else { continue };
+        let setup = results.setup(case);
+        let index = setups.iter().position(|other| *other == setup).unwrap_or_else(|| {
+            setups.push(setup);
+            setups.len() - 1
+        });
+        let cell = |role| figure(results.server(role).and_then(|server| case.figures(metric, server)), metric);
+        let times = Judged::new(results, case).times_kafka(metric);
+        has_saturated |= times.is_some_and(|times| times.is_saturated);
+        has_cold |= !is_warm(case);
+        // A label in lower case continues the line above it.
+        let indent = if line.label.starts_with(char::is_lowercase) { "&emsp;" } else { "" };
+        let (ours, kafka, mark) = (cell(Role::Ours), cell(Role::Kafka), if is_warm(case) { "" } else { " †" });
+        let (label, comparison, setup) = (line.label, figures::comparison(times), index + 1);
+        let _ = writeln!(text, "| {indent}{label} | {ours} | {kafka}{mark} | {comparison} | {setup} |");
+    }
+    let _ = writeln!(text, "\n{LOADS}");
+    if has_saturated {
+        text += "Where a broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
+    }
+    if has_cold {
+        text += "† Kafka's cost was not yet steady.\n";
+    }
+    if results.scale < 1.0 {
+        text += "**This was not a full run, so its figures mean little.**\n";
+    }
+    text += "All brokers and clients share one machine:\n\n";
+    for (number, setup) in (1..).zip(setups) {
+        let _ = writeln!(text, "{number}. {setup}.");
+    }
+    text
 }
 
 /// The median with its unit, or the spread if the figure is unstable.
-pub(super) fn figure(found: Summary, metric: &Metric) -> String {
-    if found.is_unstable() {
-        format!("{} to {} {}", number(found.low), number(found.high), metric.unit)
-    } else {
-        format!("{} {}", number(found.median), metric.unit)
+fn figure(found: Option<Summary>, metric: &Metric) -> String {
+    match found {
+        None => "-".to_owned(),
+        Some(found) if found.is_unstable() => {
+            format!("{} to {} {}", round_number(found.low), round_number(found.high), metric.unit)
+        }
+        Some(found) => format!("{} {}", round_number(found.median), metric.unit),
     }
 }
 
@@ -63,96 +96,88 @@ fn is_warm(case: &CaseResult) -> bool {
     case.warm_ups.values().all(|warm_up| warm_up.steady)
 }
 
-fn conditions(results: &Results) -> String {
-    let cases: Vec<&CaseResult> = HEADLINES.iter().filter_map(|line| results.case(line.case)).collect();
-    let brokers = || [Role::Ours, Role::Kafka].into_iter().filter_map(|role| results.server(role));
-    let counts = cases.iter().flat_map(|case| brokers().map(|server| case.rounds_of(server)));
-    let machine = &results.machine;
-    let mut text = format!(
-        "Medians of {}, with brokers and clients on the same {} cores ({}, Linux {}), over loopback and without fsync.\n\
-         The middle half of the rounds lies within a fifth of the median, or else the table shows that half as a range.\n\
-         \"At least\" compares the closest ends of both halves.\n\
-         Dohle is {}. CPU is the time that all brokers use, and producers use `acks=all`.\n\
-         Kafka's memory includes the 1 GB heap that its start script sets for each node.",
-        figures::rounds(counts),
-        machine.cpus,
-        machine.processor,
-        machine.kernel.split('-').next().unwrap_or_default(),
-        results.build.description(),
-    );
-    if !cases.iter().all(|case| is_warm(case)) {
-        text += "\nExcept for start and failover, Kafka was warmed; † marks loads whose cost was not yet steady.";
-    } else if cases.iter().any(|case| !case.warm_ups.is_empty()) {
-        text += "\nExcept for start and failover, Kafka was warmed for each load until its cost was steady.";
-    }
-    if cases.iter().map(|case| &case.measured).collect::<BTreeSet<_>>().len() > 1 {
-        text += "\nThe lines come from several runs; the two figures of a line are always from the same.";
-    }
-    let other_builds = cases.iter().filter_map(|case| Some((&case.spec.name, case.build?.description())));
-    for (name, build) in other_builds.collect::<BTreeSet<_>>() {
-        let _ = write!(text, "\nThe case `{name}` was measured with {build} instead.");
-    }
-    if results.scale < 1.0 {
-        text += "\n**This was not a full run, so its figures mean little.**";
-    }
-    text + "\n"
-}
-
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use super::*;
     use crate::results::Build;
     use crate::results::tests::results;
+    use crate::rows::metrics::{MACHINE_IDLE, machine_idle};
     use crate::steadiness::WarmUp;
 
-    /// Results for the last line, in which Kafka always takes 9.
-    pub(in crate::report) fn failover(ours: [f64; 5]) -> Results {
+    /// Results for a line in milliseconds, in which Kafka always takes 9.
+    fn measured(name: &'static str, metric: &'static str, ours: [f64; 5]) -> Results {
         let mut results = results(&ours.map(|ours| (1.0, ours, 9.0)));
         let case = &mut results.cases[0];
-        case.spec.name = "failover".into();
-        case.spec.metrics[0].name = "pause_s".into();
+        case.spec.name = name.into();
+        (case.spec.metrics[0].name, case.spec.metrics[0].unit) = (metric.into(), "ms".into());
         for sample in case.rounds.iter_mut().flat_map(|round| round.samples.values_mut()) {
-            *sample = sample.clone().with("pause_s", sample.metrics["cpu"]);
+            *sample = sample.clone().with(metric, sample.metrics["cpu"]);
         }
         results
+    }
+
+    fn start(ours: [f64; 5]) -> Results {
+        measured("start-stop", "start_ms", ours)
     }
 
     #[test]
     fn line_shows_a_win_a_loss_or_no_claim() {
         for (ours, expected) in [
-            ([3.0; 5], "| 3.00 us | 9.00 us | 3.00x better |"),
-            ([18.0; 5], "| 18.0 us | 9.00 us | 2.00x worse |"),
-            ([9.0; 5], "| 9.00 us | 9.00 us | on a par |"),
-            ([1.0, 2.0, 3.0, 4.0, 5.0], "| 2.00 to 4.00 us | 9.00 us | at least 2.2x better |"),
-            ([10.0, 18.0, 30.0, 40.0, 50.0], "| 18.0 to 40.0 us | 9.00 us | at least 2.0x worse |"),
-            ([1.0, 2.0, 3.0, 10.0, 11.0], "| 2.00 to 10.0 us | 9.00 us | unstable: no claim |"),
+            ([3.0; 5], "| 3.0 ms | 9.0 ms | 3.0x better |"),
+            ([18.0; 5], "| 18 ms | 9.0 ms | 2.0x worse |"),
+            ([9.0; 5], "| 9.0 ms | 9.0 ms | on a par |"),
+            ([1.0, 2.0, 3.0, 4.0, 5.0], "| 2.0 to 4.0 ms | 9.0 ms | at least 2.2x better |"),
+            ([10.0, 18.0, 30.0, 40.0, 50.0], "| 18 to 40 ms | 9.0 ms | at least 2.0x worse |"),
+            ([1.0, 2.0, 3.0, 10.0, 11.0], "| 2.0 to 10 ms | 9.0 ms | unstable: no claim |"),
         ] {
-            let text = summary(&failover(ours), ".");
-            assert!(text.contains(expected) && text.contains("Medians of 5 rounds"), "{text}");
-            assert!(text.contains("records | - | - | not measured |"), "{text}");
+            let text = page(&start(ours));
+            assert!(text.contains(expected), "{text}");
         }
     }
 
     #[test]
     fn kafka_that_was_not_steady_is_named_and_not_compared() {
-        let mut results = failover([3.0; 5]);
+        let mut results = start([3.0; 5]);
         results.cases[0].warm_ups.insert("kafka".to_owned(), WarmUp::default());
-        let text = summary(&results, ".");
-        assert!(text.contains("9.00 us † | unstable: no claim") && text.contains("not yet steady"), "{text}");
+        let text = page(&results);
+        assert!(text.contains("9.0 ms † | unstable: no claim") && text.contains("not yet steady"), "{text}");
     }
 
     #[test]
-    fn line_of_another_build_says_so() {
-        let mut results = failover([3.0; 5]);
-        for (build, is_named) in [(Build::Quick, true), (Build::Dist, false)] {
-            results.add_of_any_build(Results { build, ..failover([3.0; 5]) }).unwrap();
-            assert_eq!(summary(&results, ".").contains("`failover` was measured with the binary of"), is_named);
+    fn latencies_have_no_ratio_if_either_broker_saturates_the_machine() {
+        for (ours, kafka, expected) in [(50.0, 5.0, "saturated"), (5.0, 50.0, "saturated"), (50.0, 30.0, "3.0x better")]
+        {
+            let mut results = measured("cluster-10k", "p99_ms", [3.0; 5]);
+            results.cases[0].spec.metrics.push(machine_idle());
+            for (server, sample) in results.cases[0].rounds.iter_mut().flat_map(|round| &mut round.samples) {
+                sample.metrics.insert(MACHINE_IDLE.to_owned(), if server == "kafka" { kafka } else { ours });
+            }
+            let text = page(&results);
+            assert!(text.contains(&format!("| 3.0 ms | 9.0 ms | {expected} |")), "{text}");
+            assert_eq!(text.contains("saturates the machine"), expected == "saturated");
+        }
+    }
+
+    #[test]
+    fn each_line_names_its_machine_and_its_build() {
+        let (mut all, mut later) = (start([3.0; 5]), measured("cluster-10k", "p99_ms", [3.0; 5]));
+        (all.machine.processor, all.machine.cpus) = ("AMD EPYC".to_owned(), 2);
+        (later.machine.processor, later.machine.cpus) = ("Intel(R) Xeon(R) Processor".to_owned(), 4);
+        later.build = Build::Quick;
+        all.add_of_any_setup(later).unwrap();
+        let text = page(&all);
+        for expected in [
+            "p99 | 3.0 ms | 9.0 ms | 3.0x better | 1 |",
+            "node | 3.0 ms | 9.0 ms | 3.0x better | 2 |",
+            "1. Intel Xeon, 4 cores, the binary of `make run`.\n2. AMD EPYC, 2 cores, the binary of the packages",
+        ] {
+            assert!(text.contains(expected), "{text}");
         }
     }
 
     #[test]
     fn only_the_text_between_the_markers_is_replaced() {
-        let results = failover([3.0; 5]);
+        let results = start([3.0; 5]);
         let once = into_readme(&format!("a\n{BEGIN}\nstale\n{END}\nb\n"), &results).unwrap();
         assert!(once.starts_with("a\n") && once.ends_with("\nb\n") && !once.contains("stale"));
         assert_eq!(into_readme(&once, &results).unwrap(), once);

@@ -8,9 +8,12 @@ use crate::verdict::{Judged, Verdict};
 
 /// Formats the table: the main metrics of each case, all goals, and the rows that were skipped or failed.
 pub(super) fn table(results: &Results) -> String {
+    // A run with a peer is made for its ratios, so it shows all of them.
+    let has_peer = results.server(Role::Peer).is_some();
     let mut lines = vec![header(results)];
     for case in &results.cases {
-        for metric in case.spec.decisive_metrics() {
+        let is_shown = |metric: &&Metric| has_peer || case.spec.decisive_metrics().any(|other| other == *metric);
+        for metric in case.spec.metrics.iter().filter(is_shown) {
             lines.push(line(results, case, metric));
         }
     }

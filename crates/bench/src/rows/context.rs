@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use crate::admin::Admin;
 use crate::clients::Clients;
 use crate::load::drive::{Closed, Ending, Outcome, Plan, Scheduled};
 use crate::load::exchange::Exchange;
@@ -95,16 +94,6 @@ impl Context<'_> {
     /// If the case has not asked for one.
     pub(crate) fn cluster(&self) -> Result<&Cluster> {
         self.cluster.context("the case has no cluster")
-    }
-
-    /// Connects to the leader of a partition. In a cluster, the topic must have the replicas [`Cluster::SPREAD`].
-    ///
-    /// # Errors
-    /// If the broker does not listen.
-    pub(crate) fn leader(&self, partition: i32) -> Result<Admin> {
-        let Some(cluster) = self.cluster else { return self.running.admin() };
-        let replicas = Cluster::SPREAD.get(usize::try_from(partition)?).context("no such partition")?;
-        Admin::connect(cluster.address(replicas[0]))
     }
 
     /// The CPU time that the shared server, or all nodes of the cluster, have used.

@@ -18,11 +18,7 @@ const TAIL: FetchLimits = FetchLimits { max_bytes: 1 << 20, max_wait_ms: 500 };
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    vec![
-        Box::new(ToAcknowledgement),
-        Box::new(EndToEnd { per_second: 1000.0, name: "latency-e2e-1k" }),
-        Box::new(EndToEnd { per_second: 10_000.0, name: "latency-e2e-10k" }),
-    ]
+    vec![Box::new(ToAcknowledgement), Box::new(EndToEnd)]
 }
 
 /// Creates producers that send single records of 1 KiB to one partition and keep the returned offsets.
@@ -71,9 +67,11 @@ impl Case for ToAcknowledgement {
 }
 
 /// Row 11: latency until a consumer has received the record.
-struct EndToEnd {
-    per_second: f64,
-    name: &'static str,
+struct EndToEnd;
+
+impl EndToEnd {
+    const NAME: &str = "latency-e2e-10k";
+    const PER_SECOND: f64 = 10_000.0;
 }
 
 impl Case for EndToEnd {
@@ -82,18 +80,18 @@ impl Case for EndToEnd {
         metrics.push(cpu_per_request());
         let about = format!(
             "{} records/s of 1 KiB at a fixed rate, one per request, to a consumer waiting at the end of the log",
-            self.per_second
+            Self::PER_SECOND
         );
-        Spec { goals: goals(), seconds: 2.1, ..Spec::new(11, self.name, about, metrics) }
+        Spec { goals: goals(), seconds: 2.1, ..Spec::new(11, Self::NAME, about, metrics) }
     }
 
     fn measure(&self, context: &Context<'_>) -> Result<Sample> {
-        context.with_topic(self.name, 1, &[], |topic| {
+        context.with_topic(Self::NAME, 1, &[], |topic| {
             let batch = Shape::plain(1, 1024).build();
             let mut producers = producers(topic, &batch);
             let mut consumer = Consume::new(topic, 0, TAIL, &batch, 0, AtEnd::Wait).keeping_times();
             let exchanges = producers.iter_mut().map(|producer| producer as &mut dyn Exchange).collect();
-            let scheduled = Scheduled { per_second: self.per_second, exchanges };
+            let scheduled = Scheduled { per_second: Self::PER_SECOND, exchanges };
             let closed = vec![Closed { exchange: &mut consumer, in_flight: 1, ending: Ending::Following }];
             let outcome = context.plan(context.scheduled_window(1.5), closed, Some(scheduled)).run()?;
             let (begin, end) = outcome.counted;

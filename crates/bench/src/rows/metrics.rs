@@ -19,6 +19,11 @@ pub(super) fn higher(name: impl Into<Text>, label: impl Into<Text>, unit: &'stat
 pub(super) const CPU_PER_GB: &str = "cpu_s_per_gb";
 pub(super) const CPU_PER_MILLION: &str = "cpu_s_per_million_records";
 pub(super) const CPU_PER_REQUEST: &str = "cpu_us_per_request";
+pub(super) const CPU_CORES: &str = "cpu_cores";
+/// The name of [`machine_idle`].
+pub(crate) const MACHINE_IDLE: &str = "machine_idle_percent";
+/// The name of the share of a JVM's compilers in its CPU time, in percent.
+pub(crate) const COMPILER: &str = "compiler_percent";
 pub(super) const P99: &str = "p99_us";
 pub(super) const P999: &str = "p999_us";
 
@@ -35,6 +40,16 @@ pub(super) fn cpu_per_million() -> Metric {
 /// CPU time per request.
 pub(super) fn cpu_per_request() -> Metric {
     lower(CPU_PER_REQUEST, "broker CPU per request", "us")
+}
+
+/// The CPU time of all nodes per second.
+pub(super) fn cpu_cores() -> Metric {
+    lower(CPU_CORES, "CPU of all brokers", "cores")
+}
+
+/// The time that neither brokers nor clients use. It shows whether a load saturates the machine.
+pub(crate) fn machine_idle() -> Metric {
+    higher(MACHINE_IDLE, "idle time of the machine", "%")
 }
 
 /// Latency percentiles.

@@ -1,5 +1,6 @@
 //! The rows of the benchmark: what is measured, how, and with which goals.
 
+mod busy_cluster;
 mod compaction;
 mod connections;
 mod consumer_groups;
@@ -8,14 +9,14 @@ mod failover;
 mod fetch;
 mod flush;
 mod groups;
+mod idle_partitions;
 mod java_client;
 mod latency;
 mod lifecycle;
-mod metrics;
+pub(crate) mod metrics;
 mod mirror;
 mod partitions;
 mod produce;
-mod production_like;
 mod real_client;
 mod recovery;
 mod replication;
@@ -89,11 +90,12 @@ pub(crate) fn all() -> Vec<Box<dyn Case>> {
     cases.extend(java_client::cases());
     cases.push(Box::new(failover::Failover));
     cases.extend(share_groups::cases());
-    cases.extend(production_like::cases());
+    cases.extend(idle_partitions::cases());
     cases.extend(tiered::cases());
     cases.extend(mirror::cases());
     cases.push(Box::new(test_run::TestRun { nodes: 1 }));
     cases.push(Box::new(test_run::TestRun { nodes: 3 }));
+    cases.extend(busy_cluster::cases());
     cases.sort_by_key(|case| case.spec().row);
     cases
 }
@@ -107,7 +109,8 @@ mod tests {
     #[test]
     fn every_row_is_measured() {
         let rows: BTreeSet<u32> = all().iter().map(|case| case.spec().row).collect();
-        assert_eq!(rows, (1..=37).collect());
+        // Rows keep their numbers when others are retired, because pages link to them.
+        assert_eq!(rows, (1..=27).chain(30..=44).collect());
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! Rows 20 and 29: librdkafka as a real client, on one node and on three.
+//! Row 20: librdkafka as a real client.
 
 use anyhow::{Result, ensure};
 
 use super::Case;
 use super::context::Context;
 use super::spec::{Sample, Spec};
-use super::workload::{Nodes, P99_MS, RECORDS_PER_SECOND, Workload};
+use super::workload::{P99_MS, PARTITIONS, RECORDS_PER_SECOND, Workload};
 use crate::clients::Client;
 
 /// A case with librdkafka.
@@ -16,57 +16,51 @@ struct RealClient {
 
 /// The cases.
 pub(super) fn cases() -> Vec<Box<dyn Case>> {
-    let mut cases: Vec<Box<dyn Case>> = Vec::new();
-    for nodes in [Nodes::One, Nodes::Three] {
-        let small = Workload {
-            name: "librdkafka-100B",
-            about: "librdkafka produces records of 100 B in batches of up to 1 MB, acks=all",
-            nodes,
-            records: 2_000_000,
-            value_bytes: 100,
-            stored_bytes: 110,
-            consumes: false,
-            times_kafka: 3.0,
-            same_batches: Some("produce-100B-large"),
-        };
-        let consume = Workload {
-            name: "librdkafka-consume",
-            about: "librdkafka consumes records of 100 B from the page cache",
-            consumes: true,
-            same_batches: Some("fetch-hot"),
-            ..small
-        };
-        let large = Workload {
-            name: "librdkafka-1KiB",
-            about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
-            records: if nodes == Nodes::One { 600_000 } else { 200_000 },
-            value_bytes: 1024,
-            stored_bytes: 1034,
-            same_batches: Some("produce-large"),
-            ..small
-        };
-        let lz4 = Workload {
-            name: "librdkafka-lz4",
-            about: "librdkafka produces very compressible records of 1 KiB with LZ4, 1 MB in a batch before \
-                    compression, acks=all",
-            records: 1_000_000,
-            stored_bytes: 50,
-            times_kafka: 2.0,
-            same_batches: None,
-            ..large
-        };
-        for (workload, compression) in [(small, "none"), (large, "none"), (lz4, "lz4"), (consume, "none")] {
-            cases.push(Box::new(RealClient { workload, compression }));
-        }
-    }
-    cases
+    let small = Workload {
+        name: "librdkafka-100B",
+        about: "librdkafka produces records of 100 B in batches of up to 1 MB, acks=all",
+        records: 2_000_000,
+        value_bytes: 100,
+        stored_bytes: 110,
+        consumes: false,
+        times_kafka: 3.0,
+        same_batches: Some("produce-100B-large"),
+    };
+    let consume = Workload {
+        name: "librdkafka-consume",
+        about: "librdkafka consumes records of 100 B from the page cache",
+        consumes: true,
+        same_batches: Some("fetch-hot"),
+        ..small
+    };
+    let large = Workload {
+        name: "librdkafka-1KiB",
+        about: "librdkafka produces records of 1 KiB in batches of 1 MB, acks=all",
+        records: 600_000,
+        value_bytes: 1024,
+        stored_bytes: 1034,
+        same_batches: Some("produce-large"),
+        ..small
+    };
+    let lz4 = Workload {
+        name: "librdkafka-lz4",
+        about: "librdkafka produces very compressible records of 1 KiB with LZ4, 1 MB in a batch before \
+                compression, acks=all",
+        records: 1_000_000,
+        stored_bytes: 50,
+        times_kafka: 2.0,
+        same_batches: None,
+        ..large
+    };
+    let cases = [(small, "none"), (large, "none"), (lz4, "lz4"), (consume, "none")];
+    cases.map(|(workload, compression)| Box::new(RealClient { workload, compression }) as Box<dyn Case>).into()
 }
 
 impl RealClient {
     fn run(&self, context: &Context<'_>, task: &str, topic: &str) -> Result<Sample> {
         let (records, value_bytes) = (self.workload.count(context), self.workload.value_bytes);
-        let (bootstrap, partitions) = (context.running.address(), self.workload.partitions());
-        let line = format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {partitions}");
+        let bootstrap = context.running.address();
+        let line = format!("{task} {bootstrap} {topic} {records} {value_bytes} --partitions {PARTITIONS}");
         let report = context.clients.librdkafka()?.call(&line)?;
         ensure!(report.records == records, "{} of {records} records", report.records);
         let sample = Sample::default().with(RECORDS_PER_SECOND, records as f64 / report.seconds);
@@ -80,8 +74,7 @@ impl RealClient {
 
 impl Case for RealClient {
     fn spec(&self) -> Spec {
-        let (row, seconds) = if self.workload.nodes == Nodes::One { (20, 2.6) } else { (29, 3.4) };
-        Spec { client: Some(Client::Librdkafka), ..self.workload.spec(row, seconds) }
+        Spec { client: Some(Client::Librdkafka), ..self.workload.spec(20, 2.6) }
     }
 
     fn prepare(&self, context: &Context<'_>) -> Result<Sample> {

@@ -112,6 +112,14 @@ impl Cluster {
         once(&self.controller).chain(self.brokers.borrow().values()).map(Running::cpu).collect()
     }
 
+    /// The CPU time that the running nodes have spent on compiling their code.
+    ///
+    /// # Errors
+    /// If one has ended.
+    pub(crate) fn compiler_cpu(&self) -> Result<Duration> {
+        once(&self.controller).chain(self.brokers.borrow().values()).map(Running::compiler_cpu).sum()
+    }
+
     /// The end of the output of each running node. Any of them may be the active controller.
     pub(crate) fn last_words(&self) -> String {
         Vec::from_iter(once(&self.controller).chain(self.brokers.borrow().values()).map(Running::last_words)).join("\n")

@@ -4,15 +4,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use dohle_nodes::{Builder, Program, Quorum, Roles};
 
+use super::peer::check_name;
 use super::{COMMON_SETTINGS, Launcher, Role, Running, common_settings};
 use crate::rows::spec::Text;
 
 /// Starts Dohle.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Dohle {
+    name: String,
+    role: Role,
     program: Program,
 }
 
@@ -27,17 +30,28 @@ impl Dohle {
             "there is no binary {}: build it with `make build`, or specify another one with --dohle",
             binary.display()
         );
-        Ok(Self { program: Program::Dohle(absolute(binary)?) })
+        Ok(Self { name: "dohle".to_owned(), role: Role::Ours, program: Program::Dohle(absolute(binary)?) })
+    }
+
+    /// Creates a launcher for another build, from `NAME=FILE`.
+    ///
+    /// # Errors
+    /// If the name is missing or taken, or the file does not exist.
+    pub(crate) fn peer(text: &str) -> Result<Self> {
+        let (name, binary) = text.split_once('=').context("expected NAME=FILE")?;
+        check_name(name)?;
+        ensure!(Path::new(binary).is_file(), "there is no binary {binary}");
+        Ok(Self { name: name.to_owned(), role: Role::Peer, ..Self::new(binary.into())? })
     }
 }
 
 impl Launcher for Dohle {
-    fn name(&self) -> &'static str {
-        "dohle"
+    fn name(&self) -> &str {
+        &self.name
     }
 
     fn role(&self) -> Role {
-        Role::Ours
+        self.role
     }
 
     fn description(&self) -> String {
@@ -63,5 +77,19 @@ impl Launcher for Dohle {
 
     fn builder(&self, folder: &Path, nodes: &[(i32, Roles)]) -> Result<Builder> {
         Ok(Builder::new(absolute(folder)?, &self.program, nodes.iter().copied()).settings(&common_settings()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_build_is_a_peer_that_can_form_clusters() {
+        let binary = tempfile::NamedTempFile::new().unwrap();
+        let named = |name| Dohle::peer(&format!("{name}={}", binary.path().display()));
+        let peer = named("0.2.0").unwrap();
+        assert_eq!((peer.name(), peer.role(), peer.is_configurable()), ("0.2.0", Role::Peer, true));
+        assert!(named("dohle").is_err() && Dohle::peer("0.2.0").is_err() && Dohle::peer("0.2.0=missing").is_err());
     }
 }

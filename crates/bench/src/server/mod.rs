@@ -84,6 +84,11 @@ pub(crate) trait Launcher {
         Running::start(self.name(), builder.format()?.command(1)?, folder, address)
     }
 
+    /// Whether [`Self::builder`] works. The command of another broker starts a single server with a single listener.
+    fn is_configurable(&self) -> bool {
+        true
+    }
+
     /// Describes nodes of this kind below `folder`, with their settings.
     ///
     /// # Errors

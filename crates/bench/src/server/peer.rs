@@ -21,11 +21,19 @@ impl std::str::FromStr for Peer {
 
     fn from_str(text: &str) -> Result<Self> {
         let (name, command) = text.split_once('=').context("expected NAME=COMMAND")?;
-        let taken = ["floor", "dohle", "kafka"].contains(&name);
-        ensure!(!name.is_empty() && !taken, "{name:?} cannot be used as the name of a peer");
+        check_name(name)?;
         ensure!(command.contains("{port}"), "the command does not contain {{port}}");
         Ok(Self { name: name.to_owned(), command: command.to_owned() })
     }
+}
+
+/// Checks the name of a peer.
+///
+/// # Errors
+/// If it is empty, or that of another server.
+pub(super) fn check_name(name: &str) -> Result<()> {
+    ensure!(!["", "floor", "dohle", "kafka"].contains(&name), "{name:?} cannot be used as the name of a peer");
+    Ok(())
 }
 
 impl Launcher for Peer {
@@ -39,6 +47,10 @@ impl Launcher for Peer {
 
     fn description(&self) -> String {
         self.command.clone()
+    }
+
+    fn is_configurable(&self) -> bool {
+        false
     }
 
     fn start(&self, folder: &Path, address: SocketAddr) -> Result<Running> {

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::admin::Admin;
 use crate::interrupt::wait_for;
+use crate::machine::compiler::compiler_cpu;
 use crate::machine::process::{CpuClock, resident_bytes};
 
 const READY_LIMIT: Duration = Duration::from_secs(300);
@@ -57,6 +58,14 @@ impl Running {
     /// The server's CPU clock.
     pub(crate) fn cpu(&self) -> CpuClock {
         self.cpu
+    }
+
+    /// The CPU time that the server has spent on compiling its code.
+    ///
+    /// # Errors
+    /// If the server has ended.
+    pub(crate) fn compiler_cpu(&self) -> Result<Duration> {
+        compiler_cpu(self.child.id())
     }
 
     /// When the server was started.

@@ -13,15 +13,13 @@ use crate::latencies::Latencies;
 use crate::machine::idle::Ticks;
 use crate::rows::Case;
 use crate::rows::context::Context;
-use crate::rows::metrics::{higher, lower, memory};
+use crate::rows::metrics::{CPU_CORES, MACHINE_IDLE, cpu_cores, higher, lower, machine_idle, memory};
 use crate::rows::spec::{Goal, Sample, Spec, Wanted};
-use crate::rows::workload::{P99_MS, RECORDS_PER_SECOND};
+use crate::rows::workload::RECORDS_PER_SECOND;
 use crate::schedule::Schedule;
 use crate::statistics::ENOUGH_ROUNDS;
 
-const CPU: &str = "cpu_cores";
 const P50_MS: &str = "p50_ms";
-const IDLE: &str = "machine_idle_percent";
 /// On two cores, Kafka falls behind at five times this rate: each write has its followers' fetches visit all
 /// partitions, and librdkafka's writes to one broker wait for each other.
 const PER_SECOND: f64 = 20.0;
@@ -29,8 +27,8 @@ const PER_SECOND: f64 = 20.0;
 const SUSTAINED_SHARE: f64 = 0.95;
 /// The records that are sent while the producers connect.
 const UNMEASURED: usize = 100;
-/// These take 20 seconds. Consumers commit every five, and brokers write their high watermarks as often.
-const MEASURED: u64 = 400;
+/// These take ten seconds. Consumers commit every five, and brokers write their high watermarks as often.
+const MEASURED: u64 = 200;
 /// How long the last record may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PROCESSES: usize = 2;
@@ -45,32 +43,30 @@ pub(super) struct RealClients {
 impl Case for RealClients {
     fn spec(&self) -> Spec {
         let metrics = vec![
-            lower(CPU, "CPU of all brokers", "cores"),
+            cpu_cores(),
             lower(P50_MS, "median from producer to consumer", "ms"),
-            lower(P99_MS, "p99 from producer to consumer", "ms"),
             higher(RECORDS_PER_SECOND, "rate at the consumers", "records/s"),
-            higher(IDLE, "idle time of the machine", "%"),
+            machine_idle(),
             memory(),
         ];
-        let goal = |metric: &'static str, times| Goal { metric: metric.into(), wanted: Wanted::TimesKafka(times) };
         let about = format!(
             "three nodes, TLS, 6000 partitions with 3 replicas, of which a changing hundred are busy: five Java and five \
              librdkafka producers send {PER_SECOND} records of 1 KiB a second in all, with acks=all and linger.ms=0, \
              and five groups of each client follow 600 partitions each"
         );
         Spec {
-            goals: vec![goal(CPU, 15.0), goal(P99_MS, 3.0)],
+            goals: vec![Goal { metric: CPU_CORES.into(), wanted: Wanted::TimesKafka(15.0) }],
             floor: false,
             headline: true,
             rounds: ENOUGH_ROUNDS,
-            seconds: 35.0,
+            seconds: 25.0,
             preparing_seconds: 240.0,
             warming_seconds: 120.0,
             client: Some(Client::JavaAndLibrdkafka),
             cluster: true,
             tls: true,
             alone: true,
-            ..Spec::new(ROW, "production-like", about, metrics)
+            ..Spec::new(ROW, "idle-partitions", about, metrics)
         }
     }
 
@@ -150,13 +146,10 @@ fn send_and_receive(context: &Context<'_>, topics: &Topics, processes: &mut [App
     let per_second = in_window / (window.end - window.start).as_secs_f64();
     let sample = Sample::default()
         .with(RECORDS_PER_SECOND, per_second)
-        .with(IDLE, idle * 100.0)
+        .with(MACHINE_IDLE, idle * 100.0)
         .with(&memory().name, context.resident_bytes_of_all()? / 1e6);
     if per_second < SUSTAINED_SHARE * PER_SECOND {
         return Ok(sample);
     }
-    Ok(sample
-        .with(CPU, cores)
-        .with(P50_MS, latencies.micros_at(50.0) / 1e3)
-        .with(P99_MS, latencies.micros_at(99.0) / 1e3))
+    Ok(sample.with(CPU_CORES, cores).with(P50_MS, latencies.micros_at(50.0) / 1e3))
 }

@@ -37,7 +37,7 @@ impl Case for RawRequests {
             lower(IDLE_CPU, "CPU of a node without requests", "% of a core"),
         ];
         let goal = |metric: &'static str, wanted| Goal { metric: metric.into(), wanted };
-        let about = "the cluster of production-like, one request at a time: fetches without a session that wait for \
+        let about = "the cluster of idle-partitions, one request at a time: fetches without a session that wait for \
                      1 ms; then no requests; then records for the busy partitions with acks=all, which fetch sessions \
                      over all partitions read";
         Spec {
@@ -49,7 +49,7 @@ impl Case for RawRequests {
             warming_seconds: 15.0,
             cluster: true,
             tls: true,
-            ..Spec::new(ROW, "production-like-raw", about, metrics)
+            ..Spec::new(ROW, "idle-partitions-raw", about, metrics)
         }
     }
 

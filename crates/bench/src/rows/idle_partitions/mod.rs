@@ -1,5 +1,5 @@
-//! Row 32: a cluster as companies have it, with TLS, three replicas, and thousands of partitions of which few are busy
-//! at any moment. Its cases share the topics, because Kafka takes minutes to create them.
+//! Row 32: a cluster with TLS, three replicas, and thousands of partitions of which few are busy at any moment.
+//! Its cases share the topics, because Kafka takes minutes to create them.
 
 mod applications;
 mod raw;

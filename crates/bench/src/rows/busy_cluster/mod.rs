@@ -1,0 +1,189 @@
+//! Rows 38 to 44: loads after the OpenMessaging benchmark. Java producers write to a topic with three replicas on three
+//! nodes, and one group consumes it. Each round has a new topic and new clients.
+
+mod backlog;
+mod retention;
+mod steady;
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+use super::Case;
+use super::context::Context;
+use super::metrics::{COMPILER, CPU_CORES, MACHINE_IDLE, cpu_cores, lower, machine_idle};
+use super::spec::{LONG_ROUNDS, Metric, Sample, Spec};
+use super::workload::UNTIL_DELETION;
+use crate::clients::Client;
+use crate::clients::traffic::{Participants, Phase, Rate, Traffic};
+use crate::interrupt::pause;
+use crate::latencies::Latencies;
+use crate::machine::idle::Ticks;
+use crate::server::cluster::Cluster;
+
+/// A p99 of fewer records would rest on less than a hundred of them.
+const P99_SAMPLES_MIN: u64 = 10_000;
+/// About what a record takes on the three nodes together.
+const STORED_BYTES: u64 = 3 * 1100;
+/// The rate of the records that precede a load at full speed.
+const LEAD_IN_PER_SECOND: u64 = 10_000;
+/// Records are sent for this long before the measurement, while clients connect and followers begin to fetch.
+const LEAD_IN_SECONDS: u64 = 1;
+/// The same while the clients' JVM is new.
+const COLD_LEAD_IN_SECONDS: u64 = 8;
+
+/// The cases.
+pub(super) fn cases() -> Vec<Box<dyn Case>> {
+    let mut cases = steady::cases();
+    cases.push(Box::new(retention::Retention));
+    cases.push(Box::new(backlog::Backlog));
+    cases
+}
+
+/// A topic, its clients and their rate.
+#[derive(Clone, Copy, Debug)]
+struct Load {
+    partitions: usize,
+    participants: Participants,
+    rate: Rate,
+}
+
+impl Load {
+    /// One producer without keys and one consumer, on 16 partitions.
+    const fn unkeyed(rate: Rate) -> Self {
+        Self { partitions: 16, participants: Participants { producers: 1, consumers: 1, has_keys: false }, rate }
+    }
+
+    /// Producers with keys, and four consumers. Few records share a batch.
+    const fn keyed(partitions: usize, producers: usize, rate: Rate) -> Self {
+        Self { partitions, participants: Participants { producers, consumers: 4, has_keys: true }, rate }
+    }
+
+    /// The definition of a case with this load. `more` ends its description, and the metrics of [`Costs`] follow these.
+    fn spec(&self, row: u32, name: &'static str, more: &str, mut metrics: Vec<Metric>) -> Spec {
+        let Participants { producers, consumers, has_keys } = self.participants;
+        let keys = if has_keys { "with keys" } else { "without keys" };
+        let rate = match self.rate {
+            Rate::PerSecond(per_second) => format!("{per_second} records a second"),
+            Rate::FullSpeed => "full speed".to_owned(),
+        };
+        let about = format!(
+            "three nodes, {} partitions with 3 replicas: {producers} Java producer(s) {keys} at {rate}, and a group of \
+             {consumers}; {more}",
+            self.partitions
+        );
+        for metric in [cpu_cores(), machine_idle(), lower(COMPILER, "share of the JVM's compilers in that CPU", "%")] {
+            if !metrics.contains(&metric) {
+                metrics.push(metric);
+            }
+        }
+        Spec {
+            floor: false,
+            rounds: LONG_ROUNDS,
+            warming_seconds: 20.0,
+            client: Some(Client::Java),
+            cluster: true,
+            ..Spec::new(row, name, about, metrics)
+        }
+    }
+
+    /// Creates a topic and its clients, calls `measure` with them, and removes both. It will send `records` in all.
+    fn run(
+        &self,
+        context: &Context<'_>,
+        records: u64,
+        measure: impl FnOnce(&mut Traffic, &str) -> Result<Sample>,
+    ) -> Result<Sample> {
+        let (cluster, topic) = (context.cluster()?, format!("busy-{}", context.round));
+        cluster.create_topic(&topic, &Vec::from_iter(Cluster::SPREAD.into_iter().cycle().take(self.partitions)))?;
+        let sample = context.clients.java()?.with_traffic(|traffic| {
+            traffic.open(context.running.address(), &topic, self.participants)?;
+            let per_second = if let Rate::PerSecond(per_second) = self.rate { per_second } else { LEAD_IN_PER_SECOND };
+            let lead_in = per_second * if traffic.is_warm() { LEAD_IN_SECONDS } else { COLD_LEAD_IN_SECONDS };
+            context.prime_for((lead_in + records) * STORED_BYTES)?;
+            traffic.send(lead_in, Rate::PerSecond(per_second))?;
+            traffic.await_consumers()?;
+            let sample = measure(traffic, &topic)?;
+            traffic.close().map(|()| sample)
+        })?;
+        context.running.admin()?.delete_topic(&topic)?;
+        pause(UNTIL_DELETION).map(|()| sample)
+    }
+
+    /// Sends records at the rate of the load, and waits until the group has consumed all records.
+    fn send(&self, context: &Context<'_>, traffic: &mut Traffic, records: u64) -> Result<(Phase, Costs)> {
+        let cluster = context.cluster()?;
+        let (compiler, cpu, ticks) = (cluster.compiler_cpu()?, context.cpu_of_all()?, Ticks::now()?);
+        let began = Instant::now();
+        let phase = traffic.send(records, self.rate)?;
+        traffic.await_consumers()?;
+        let costs = Costs {
+            elapsed: began.elapsed(),
+            idle_share: Ticks::now()?.idle_share_since(ticks),
+            cpu: context.cpu_of_all()?.saturating_sub(cpu),
+            compiler_cpu: cluster.compiler_cpu()?.saturating_sub(compiler),
+        };
+        Ok((phase, costs))
+    }
+}
+
+/// What a phase has cost.
+#[derive(Clone, Copy, Debug)]
+struct Costs {
+    elapsed: Duration,
+    /// The idle share of the whole machine, from 0 to 1.
+    idle_share: f64,
+    /// The CPU time of all brokers.
+    cpu: Duration,
+    /// The part of it that JVMs spent compiling.
+    compiler_cpu: Duration,
+}
+
+impl Costs {
+    fn sample(&self) -> Sample {
+        Sample::default()
+            .with(CPU_CORES, self.cpu.div_duration_f64(self.elapsed))
+            .with(MACHINE_IDLE, self.idle_share * 100.0)
+            .with(COMPILER, self.compiler_cpu.div_duration_f64(self.cpu) * 100.0)
+    }
+}
+
+/// The metrics of [`latency_sample`]. `what` ends their labels.
+fn latency_metrics(prefix: &str, what: &str) -> [Metric; 3] {
+    [("p50", "median"), ("p99", "p99"), ("max", "longest time")]
+        .map(|(name, label)| lower(format!("{prefix}{name}_ms"), format!("{label} {what}"), "ms"))
+}
+
+/// The latencies from the planned times of the records until `ends`, so that a stall counts for every record that it
+/// holds up. There is no p99 of too few records.
+fn latency_sample(prefix: &str, planned: &[Duration], ends: &[Duration]) -> Sample {
+    let mut latencies = Latencies::default();
+    planned.iter().zip(ends).for_each(|(planned, end)| latencies.record(end.saturating_sub(*planned)));
+    let p99 = (latencies.count() >= P99_SAMPLES_MIN).then_some(("p99", 99.0));
+    [("p50", 50.0), ("max", 100.0)].into_iter().chain(p99).fold(Sample::default(), |sample, (name, percentile)| {
+        sample.with(&format!("{prefix}{name}_ms"), latencies.micros_at(percentile) / 1e3)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A record is due every millisecond and takes two, but nothing arrives during the first second.
+    fn stalled(records: u64) -> Sample {
+        let planned: Vec<Duration> = (0..records).map(Duration::from_millis).collect();
+        let end = |planned: &Duration| (*planned + Duration::from_millis(2)).max(Duration::from_secs(1));
+        latency_sample("", &planned, &Vec::from_iter(planned.iter().map(end)))
+    }
+
+    #[test]
+    fn stall_counts_for_every_record_that_was_due_during_it() {
+        let rounded = |name: &str| stalled(10_000).metrics[name].round() as u64;
+        assert_eq!(["p50_ms", "p99_ms", "max_ms"].map(rounded), [2, 900, 1000]);
+    }
+
+    #[test]
+    fn p99_needs_ten_thousand_records() {
+        assert_eq!(Vec::from_iter(stalled(9999).metrics.into_keys()), ["max_ms", "p50_ms"]);
+    }
+}
