@@ -5,6 +5,8 @@ mod administration;
 mod api;
 mod exchange;
 mod faults;
+mod limits;
+mod losses;
 mod read_only;
 mod servers;
 mod shipped_tests;
@@ -25,6 +27,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("clients::confluents_tests_for_javascript_pass", &[Node], shipped_tests::of_javascript),
         trial("clients::confluents_tests_for_go_pass", &[Go, Gcc], shipped_tests::of_go),
         trial("ids_survive_killed_instances_and_brokers", &[], faults::kills),
+        trial("deleted_topic_stops_new_ids_until_an_operator_chooses", &[], losses::deleted_topic),
+        trial("oversized_body_gets_an_answer", &[], limits::oversized_body),
         trial("foreign_record_stops_changes_until_the_take_over", &[], read_only::foreign_record),
         trial("mirrored_topic_is_read_only_until_the_mirror_stops", &[], read_only::mirrored_topic),
         trial("callers_log_in_and_need_rights", &[Curl], access::logins_and_rights),

@@ -79,10 +79,25 @@ pub(super) fn logins_and_rights() -> Result<()> {
     node.check_denied("POST /subjects/payments-value/versions", &json!({"schema": "\"long\""}))?;
     node.check_denied("DELETE /subjects/payments-value", &Value::Null)?;
     node.check_denied("PUT /config/orders-value", &json!({"compatibility": "FULL"}))?;
+    check_old_password(&node)?;
 
     let log = node.nodes[1].whole_log().join("\n");
     ensure!(!log.contains("-secret"), "the log has a password:\n{log}");
     node.nodes[1].stop()
+}
+
+/// Once a change has shown that a password is no longer valid, it reads nothing either.
+fn check_old_password(node: &SecuredNode) -> Result<()> {
+    let mut command = Command::new(binary()?);
+    command.args(["kafka-configs", "--bootstrap-server", &node.nodes.bootstrap(), "--alter", "--user", "alice"]);
+    command.args(["--add-config", "SCRAM-SHA-512=[password=new-secret]"]);
+    run_to_end(command)?;
+    wait_for("the refusal of the old password", PATIENCE, || {
+        node.send(Some(ALICE), "DELETE /subjects/payments-value", &Value::Null).ok().filter(|it| it.status == 401)
+    })?;
+    let answer = node.ask(Some(ALICE), "GET /subjects", &Value::Null)?;
+    ensure!(answer.status == 401, "the old password still reads: {answer:?}");
+    Ok(())
 }
 
 /// The node itself and the tools are the super user `ANONYMOUS`, on the open listener.
@@ -129,7 +144,7 @@ impl SecuredNode {
 
         let node = Self { nodes, url, authority: certificates.path("trust/ca.pem") };
         let operations = "--operation Read --operation Write --operation Create --operation DescribeConfigs";
-        node.allow("registry", &format!("--topic _schemas {operations}"))?;
+        node.allow("registry", &format!("--topic _schemas --topic _schemas-guard {operations}"))?;
         node.allow("registry", "--transactional-id dohle-registry-_schemas --operation Write")?;
         Ok(node)
     }

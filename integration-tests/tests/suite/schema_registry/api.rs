@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub(super) const CONTENT_TYPE: &str = "Content-Type: application/vnd.schemaregistry.v1+json";
 /// The error code of a change in a registry that is read-only.
-pub(super) const NOT_PERMITTED: i64 = 42205;
+const NOT_PERMITTED: i64 = 42205;
 /// The error code that asks the caller to try again.
 pub(super) const TIMED_OUT: i64 = 50002;
 
@@ -79,6 +79,15 @@ impl Api {
     pub(super) fn register(&self, name: &str) -> Result<i64> {
         let (request, body) = registration(name);
         id_in(&self.call(&request, &body)?)
+    }
+
+    /// Checks that a new schema is refused, with a message that has the word `reason`.
+    pub(super) fn check_refused(&self, name: &str, reason: &str) -> Result<()> {
+        let (request, body) = registration(name);
+        let answer = self.ask(&request, &body)?;
+        let has_reason = answer.body["message"].as_str().is_some_and(|message| message.contains(reason));
+        ensure!(answer.has_code(NOT_PERMITTED) && has_reason, "{request}: {answer:?}");
+        Ok(())
     }
 
     /// Checks that an id stands for the [schema] of this name.

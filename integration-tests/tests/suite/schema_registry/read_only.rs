@@ -1,18 +1,13 @@
 //! A registry gives out no ids while somebody else may do so: another registry, or that of a mirror's source.
 
 use anyhow::{Result, ensure};
-use dohle_integration_tests::broker::{Broker, BrokerOptions};
 use dohle_integration_tests::observer::Observer;
 use dohle_integration_tests::waiting::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
-use super::api::{Api, NOT_PERMITTED, registration, schema};
-use super::servers::Instance;
+use super::api::{Api, registration, schema};
+use super::servers::{Instance, broker};
 use crate::mirror_command::run;
-
-fn broker() -> Result<Broker> {
-    Broker::start(BrokerOptions::with(&["offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"]))
-}
 
 pub(super) fn foreign_record() -> Result<()> {
     let broker = broker()?;
@@ -28,7 +23,7 @@ pub(super) fn foreign_record() -> Result<()> {
         let new_name = format!("after_{name}");
         for api in [api, &started_later.api] {
             wait_for_id(api, id, name)?;
-            check_refused(api, &new_name, "take-over")?;
+            api.check_refused(&new_name, "take-over")?;
             ensure!(api.get("/dohle/status")?["needs_take_over"] == true);
             // Applications whose schemas are registered work as before.
             ensure!(api.register("own")? == own_id && api.register(name)? == id);
@@ -51,10 +46,10 @@ pub(super) fn mirrored_topic() -> Result<()> {
     let (source, copy) = (broker()?, broker()?);
     let of_source = Instance::start(&source.bootstrap())?;
     let first_id = of_source.api.register("first")?;
-    run(&copy, &format!("mirror create --mirror main --source {}", source.bootstrap()), 0, "It copies 1 topic.")?;
+    run(&copy, &format!("mirror create --mirror main --source {}", source.bootstrap()), 0, "It copies 2 topics.")?;
     let of_copy = Instance::start(&copy.bootstrap())?;
     wait_for_id(&of_copy.api, first_id, "first")?;
-    check_refused(&of_copy.api, "own", "mirror")?;
+    of_copy.api.check_refused("own", "mirror")?;
     ensure!(of_copy.api.register("first")? == first_id);
 
     let second_id = of_source.api.register("second")?;
@@ -73,13 +68,4 @@ pub(super) fn mirrored_topic() -> Result<()> {
 
 fn wait_for_id(api: &Api, id: i64, name: &str) -> Result<()> {
     wait_for(&format!("the id {id} of {name}"), PATIENCE, || api.check_id(id, name).ok())
-}
-
-/// Checks that a new schema is refused, with a message that has the word `reason`.
-fn check_refused(api: &Api, name: &str, reason: &str) -> Result<()> {
-    let (request, body) = registration(name);
-    let answer = api.ask(&request, &body)?;
-    let has_reason = answer.body["message"].as_str().is_some_and(|message| message.contains(reason));
-    ensure!(answer.has_code(NOT_PERMITTED) && has_reason, "{request}: {answer:?}");
-    Ok(())
 }

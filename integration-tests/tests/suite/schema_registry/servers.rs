@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use dohle_integration_tests::broker::binary;
+use dohle_integration_tests::broker::{Broker, BrokerOptions, binary};
 use dohle_integration_tests::nodes::temporary_folder;
 use dohle_integration_tests::process::Running;
 use dohle_integration_tests::waiting::PATIENCE;
@@ -11,6 +11,11 @@ use serde::Deserialize;
 use tempfile::TempDir;
 
 use super::api::Api;
+
+/// A broker whose internal topics are quick to create.
+pub(super) fn broker() -> Result<Broker> {
+    Broker::start(BrokerOptions::with(&["offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"]))
+}
 
 /// A process of `dohle registry`.
 pub(super) struct Instance {
