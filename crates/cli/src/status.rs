@@ -2,6 +2,7 @@
 //! something has happened.
 
 mod explanations;
+mod hanging;
 mod json;
 mod migration;
 mod mirrors;
@@ -27,6 +28,7 @@ use serde_json::json;
 use tokio::runtime::Builder;
 
 use crate::command_line::StatusOptions;
+use hanging::AbortCommands;
 use output::Report;
 use overview::Overview;
 pub(crate) use text::printable;
@@ -50,7 +52,7 @@ pub(crate) enum Subject {
         /// Show each partition of this group [default: each topic of all groups]
         group: Option<String>,
     },
-    /// Say which clients hold transactions open, and which groups wait for them
+    /// Say which clients hold transactions open, which groups wait for them, and how to abort those that hang
     Transactions {
         /// Show only the transaction of this id [default: the 100 oldest]
         transactional_id: Option<String>,
@@ -74,9 +76,9 @@ pub(crate) enum Subject {
 pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     ensure!(!options.wait || options.subject.is_none(), "--wait cannot be used with a subcommand");
     let runtime = Builder::new_current_thread().enable_all().build().context("cannot start")?;
-    let cluster =
-        Cluster::new(&properties(options)?, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
-    let answer = runtime.block_on(ask(&Admin::new(cluster), options));
+    let properties = properties(options)?;
+    let cluster = Cluster::new(&properties, "dohle-status", warn).map_err(|error| anyhow!(error.message()))?;
+    let answer = runtime.block_on(ask(&Admin::new(cluster), options, &AbortCommands::new(options, &properties)));
     let Report { mut text, mut json, is_success } =
         answer.map_err(|error| anyhow!(message(&error, options.subject.as_ref())))?;
     if options.json {
@@ -92,13 +94,13 @@ pub(crate) fn run(options: &StatusOptions, out: &mut dyn Write) -> anyhow::Resul
     Ok(if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn ask(admin: &Admin, options: &StatusOptions) -> Result<Report, ClientError> {
+async fn ask(admin: &Admin, options: &StatusOptions, aborts: &AbortCommands) -> Result<Report, ClientError> {
     let as_of = text::as_of_now();
     let Some(subject) = &options.subject else {
         let report = if options.wait {
-            overview::wait(admin, options.timeout.map(Duration::from_secs)).await
+            overview::wait(admin, options.timeout.map(Duration::from_secs), aborts).await
         } else {
-            let report = async { Ok(Overview::ask(admin).await?.into_report(admin).await) };
+            let report = async { Ok(Overview::ask(admin).await?.into_report(admin, aborts).await) };
             with_outage(admin, report.await).await
         };
         return Ok(with_visibility(admin, report?).await);
@@ -108,7 +110,7 @@ async fn ask(admin: &Admin, options: &StatusOptions) -> Result<Report, ClientErr
         Subject::Rebalances { group } => explanations::rebalances(admin, group.as_deref()).await,
         Subject::Lag { group } => explanations::lag(admin, group.as_deref()).await,
         Subject::Transactions { transactional_id } => {
-            explanations::transactions(admin, transactional_id.as_deref()).await
+            explanations::transactions(admin, transactional_id.as_deref(), aborts).await
         }
         Subject::Replicas { topic } => explanations::replicas(admin, topic.as_deref()).await,
         Subject::Tiering { topic } => tiering::explain(admin, topic.as_deref()).await,

@@ -35,6 +35,7 @@ mod group_members;
 mod group_protocol;
 mod group_takeover;
 mod guides;
+mod hanging_transactions;
 mod hostile_bytes;
 mod joining_brokers;
 mod joining_commands;
@@ -129,6 +130,7 @@ fn main() -> anyhow::Result<ExitCode> {
     trials.extend(migration::trials());
     trials.extend(mirror_command::trials());
     trials.extend(own_commands::trials());
+    trials.extend(hanging_transactions::trials());
     trials.extend(own_tools::trials());
     trials.extend(security::trials());
     trials.extend(oauth::trials());

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dohle_client::admin::{
-    ClusterClients, GroupLags, HeldPartition, Lag, LagDetail, REBALANCES_WITHIN, Rebalance, RecentRebalances, counted,
-    only, rounded_time,
+    ClusterClients, GroupLags, HangingTransactions, HeldPartition, HiddenPart, Lag, LagDetail, REBALANCES_WITHIN,
+    Rebalance, RecentRebalances, counted, only, rounded_time,
 };
 use dohle_client::{Admin, ClientError};
 use dohle_model::readable::size;
 use dohle_seams::WallClock;
 use dohle_seams::live::LiveClock;
 
+use super::hanging::AbortCommands;
 use super::json;
 use super::output::{Output, Report};
 use super::text::amount;
@@ -122,7 +123,11 @@ pub(super) async fn lag(admin: &Admin, group: Option<&str>) -> Result<Report, Cl
     Ok(output.finish(json::lags(&lags), lags.failures))
 }
 
-pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<Report, ClientError> {
+pub(super) async fn transactions(
+    admin: &Admin,
+    id: Option<&str>,
+    aborts: &AbortCommands,
+) -> Result<Report, ClientError> {
     let open = admin.describe_open_transactions(id, TRANSACTIONS_MAX).await?;
     let held = admin.describe_held_partitions(&open.transactions).await;
     let mut output = Output::default();
@@ -144,10 +149,14 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<Repo
     }
     let leaderless = if id.is_none() { admin.count_leaderless_partitions(TRANSACTION_STATE).await } else { 0 };
     output.without_coordinator("transactions", TRANSACTION_STATE, leaderless);
+    // A hanging transaction has no known id, and only all coordinators together can tell that it hangs.
+    let has_all = id.is_none() && open.unanswered.is_empty() && leaderless == 0;
+    let hanging = if has_all { Some(search_hanging(admin).await?) } else { None };
+    let is_any_hanging = hanging.as_ref().is_some_and(|it| !it.found.is_empty());
     if open.count > open.transactions.len() {
         output.paragraph();
         output.line(format_args!("and {}", counted(open.count - open.transactions.len(), "newer transaction")));
-    } else if open.transactions.is_empty() && open.unanswered.is_empty() && leaderless == 0 {
+    } else if open.transactions.is_empty() && open.unanswered.is_empty() && leaderless == 0 && !is_any_hanging {
         output
             .line(id.map_or_else(|| "no transaction is open".to_owned(), |id| format!("{id} has no open transaction")));
     }
@@ -163,7 +172,33 @@ pub(super) async fn transactions(admin: &Admin, id: Option<&str>) -> Result<Repo
     }
     output.note_findings(open.findings());
     output.complete_if(held.as_ref().is_ok_and(|held| !held.values().flatten().any(is_unanswered)));
-    Ok(output.finish(json::transactions(&open, held.as_ref().ok()), open.unanswered))
+    if let Some(hanging) = &hanging {
+        add_hanging(&mut output, hanging, aborts);
+    }
+    let mut json = json::transactions(&open, held.as_ref().ok());
+    json["hanging_transactions"] = aborts.json(hanging.as_ref());
+    Ok(output.finish(json, open.unanswered))
+}
+
+async fn search_hanging(admin: &Admin) -> Result<HangingTransactions, ClientError> {
+    let mut led = BTreeSet::new();
+    for (name, topic) in admin.list_topics().await? {
+        led.extend(topic.partitions.iter().filter(|it| it.leader.is_some()).map(|it| (name.clone(), it.index)));
+    }
+    Ok(admin.search_hanging_transactions(&led).await)
+}
+
+fn add_hanging(output: &mut Output, hanging: &HangingTransactions, aborts: &AbortCommands) {
+    output.findings(Vec::from_iter(hanging.finding()));
+    aborts.write(output, &hanging.found, usize::MAX);
+    let Some(error) = &hanging.failure else { return };
+    output.paragraph();
+    if error.is_authorization_failure() {
+        output.line(format_args!("not visible to this user are {}", HiddenPart::HangingTransactions));
+    } else {
+        output.line(format_args!("the hanging transactions are not all known: {}", error.message()));
+        output.complete_if(false);
+    }
 }
 
 /// As everywhere in `dohle status`, what the ACLs hide is no failure.

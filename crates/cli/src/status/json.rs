@@ -39,6 +39,9 @@ pub(super) fn finding(finding: &Finding) -> Value {
             })),
         }),
         Subject::Transactions(open) => json!({ "transactional_ids": list(open, |it| json!(it.id)) }),
+        Subject::PartitionTransactions(open) => json!({
+            "partitions": list(open, |it| json!({ "topic": it.partition.0, "partition": it.partition.1 })),
+        }),
         Subject::Group(id) => json!({ "group": id }),
         Subject::Mirror(name) => json!({ "mirror": name }),
     };

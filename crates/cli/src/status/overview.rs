@@ -8,7 +8,8 @@ use dohle_client::admin::{ClusterHealth, HiddenPart};
 use dohle_client::{Admin, ClientError};
 use tokio::time::{Instant, sleep};
 
-use super::output::Report;
+use super::hanging::{AbortCommands, OVERVIEW_COMMANDS_MAX};
+use super::output::{Output, Report};
 use super::report::{findings, report};
 use super::steps::Migration;
 use super::text::{as_of_now, printable};
@@ -33,10 +34,18 @@ impl Overview {
         Ok(Self { as_of, health, builds: programs.builds, migration })
     }
 
-    /// Asks about the applications, too. They hold up no step, so a wait needs them only at its end.
-    pub(super) async fn into_report(mut self, admin: &Admin) -> Report {
+    /// Asks about hanging transactions and the applications, too. They hold up no step, so a wait needs them only at
+    /// its end.
+    pub(super) async fn into_report(mut self, admin: &Admin, aborts: &AbortCommands) -> Report {
+        admin.examine_hanging_transactions(&mut self.health).await;
         admin.examine_applications(&mut self.health).await;
-        self.shown()
+        let (mut report, mut commands) = (self.shown(), Output::default());
+        if let Some(hanging) = &self.health.hanging_transactions {
+            aborts.write(&mut commands, &hanging.found, OVERVIEW_COMMANDS_MAX);
+        }
+        report.text.push_str(&commands.into_section());
+        report.json["hanging_transactions"] = aborts.json(self.health.hanging_transactions.as_ref());
+        report
     }
 
     /// It is a success if all is well as far as the user may see.
@@ -69,7 +78,11 @@ impl Overview {
 }
 
 /// Returns the last report, which is a success if the next step is safe. Says on standard error what it waits for.
-pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<Report, ClientError> {
+pub(super) async fn wait(
+    admin: &Admin,
+    limit: Option<Duration>,
+    aborts: &AbortCommands,
+) -> Result<Report, ClientError> {
     let (begun, mut told) = (Instant::now(), String::new());
     loop {
         let answer = Overview::ask(admin).await;
@@ -79,11 +92,13 @@ pub(super) async fn wait(admin: &Admin, limit: Option<Duration>) -> Result<Repor
             Err(error) => error.message(),
             Ok(overview) if overview.health.hidden.contains(&HiddenPart::Controllers) => {
                 tell("--wait needs the permission Describe on the cluster, to see the controllers");
-                return Ok(Report { is_success: false, ..overview.into_report(admin).await });
+                return Ok(Report { is_success: false, ..overview.into_report(admin, aborts).await });
             }
             Ok(overview) => match overview.obstacle() {
                 Some(reason) if !is_late => reason,
-                obstacle => return Ok(Report { is_success: obstacle.is_none(), ..overview.into_report(admin).await }),
+                obstacle => {
+                    return Ok(Report { is_success: obstacle.is_none(), ..overview.into_report(admin, aborts).await });
+                }
             },
         };
         if reason != told {

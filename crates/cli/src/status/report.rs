@@ -276,11 +276,13 @@ pub(super) mod tests {
             quorum: Some(Ok(QuorumInfo { leader_id: 1, voters: vec![voter(1, NOW_MS)], ..Default::default() })),
             topics: 1,
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
+            syncs_each_record: BTreeMap::new(),
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),
             stuck_transactions: Vec::new(),
             silent_on_transactions: Vec::new(),
+            hanging_transactions: None,
             remote_storage: RemoteStorage::default(),
             mirrors: Mirrors::default(),
             damage: ClusterDamage::default(),
@@ -459,6 +461,26 @@ no problems
         );
         cluster.brokers.truncate(1);
         assert!(!report(&cluster, &BTreeMap::new(), &[]).0.contains("internal topics"));
+    }
+
+    #[test]
+    fn synced_topic_is_noted_only_while_the_log_of_a_coordinator_is_not_synced() {
+        let shown = |topics: &[(&str, bool)]| {
+            let syncs_each_record = topics.iter().map(|(name, syncs)| ((*name).to_owned(), *syncs)).collect();
+            report(&ClusterHealth { syncs_each_record, ..healthy() }, &BTreeMap::new(), &[])
+        };
+        let (text, is_healthy) =
+            shown(&[("orders", true), ("__consumer_offsets", true), ("__transaction_state", false)]);
+        let note = "note: flush.messages=1 applies to topic orders, but not to __transaction_state [internal-topic-uns";
+        assert!(is_healthy && text.contains(note) && text.contains("log.flush.interval.messages=1"), "{text}");
+        for topics in [
+            &[("orders", true), ("logs", false)][..],
+            &[("orders", true), ("__share_group_state", true)],
+            &[("orders", false), ("__consumer_offsets", true), ("__transaction_state", false)],
+            &[("dlq.jobs", false), ("dlq.jobs.resent", true), ("__share_group_state", false)],
+        ] {
+            assert!(!shown(topics).0.contains("flush.messages"), "{topics:?}");
+        }
     }
 
     #[test]

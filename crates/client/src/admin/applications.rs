@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join4;
 
 use super::{
-    Admin, ClusterClients, ClusterHealth, Denial, FailedLogin, Finding, FindingCode, GroupLags, LagDetail,
+    Admin, ClusterClients, ClusterHealth, Denial, FailedLogin, Finding, FindingCode, GroupLags, HiddenPart, LagDetail,
     OpenTransaction, OpenTransactions, Rebalance, RebalanceCause, RebalanceMember, RebalanceReason, RecentRebalances,
     Refusal, Subject, counted, named, rounded_time,
 };
@@ -257,7 +257,14 @@ impl Admin {
             }
             let mut clients = admin.describe_clients_up_to(0).await?;
             // This client has just caused such denials itself.
-            clients.denials.retain(|denial| health.hidden.is_empty() || denial.api != "DescribeConfigs");
+            let is_own = |api: &str| match api {
+                "DescribeConfigs" => !health.hidden.is_empty(),
+                "DescribeProducers" | "DescribeTransactions" => {
+                    health.hidden.contains(&HiddenPart::HangingTransactions)
+                }
+                _ => false,
+            };
+            clients.denials.retain(|denial| !is_own(&denial.api));
             Ok(clients)
         };
         let (lags, rebalances, transactions, clients) = join4(

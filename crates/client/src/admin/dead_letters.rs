@@ -22,6 +22,9 @@ use crate::errors::ClientError;
 
 const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 
+/// What the name of the topic that remembers resent letters adds to that of its dead-letter topic.
+pub(super) const JOURNAL_SUFFIX: &str = ".resent";
+
 /// How much memory [`DeadLetters`] may take.
 #[derive(Clone, Copy, Debug)]
 pub struct DeadLetterLimits {
@@ -108,7 +111,7 @@ impl DeadLetters {
     /// The topic that remembers which letters were sent again.
     #[must_use]
     pub fn journal_topic(&self) -> String {
-        format!("{}.resent", self.log.topic())
+        format!("{}{JOURNAL_SUFFIX}", self.log.topic())
     }
 
     /// Whether the record of a letter was sent again.

@@ -15,7 +15,7 @@ pub use self::codes::{FindingCode, Severity};
 use super::damage::some_of;
 use super::{
     ApplicationFinding, BlockingCause, BrokerRequirement, DamagedRecords, LagFinding, MirrorFinding, NotReadyCause,
-    OpenTransaction, TieringFinding, counted, named, rounded_time,
+    OpenTransaction, PartitionTransaction, TieringFinding, counted, named, rounded_time,
 };
 use crate::fetcher::PartitionName;
 
@@ -118,6 +118,13 @@ pub enum Finding {
     DependsOnOneRack(AffectedPartitions),
     /// These internal topics have a partition with one replica, although there are at least three brokers.
     UnreplicatedInternalTopics(Vec<String>),
+    /// Topics have `flush.messages=1`, but the logs of coordinators do not.
+    UnsyncedInternalTopics {
+        /// The internal topics without it.
+        internal: Vec<String>,
+        /// The other topics with it.
+        synced: Vec<String>,
+    },
     /// A broker is up, but may have stuck transactions that it has not reported.
     TransactionsUnknown {
         /// Its id.
@@ -127,6 +134,8 @@ pub enum Finding {
     },
     /// The coordinators of these transactions cannot finish their commit or abort.
     TransactionsStuck(Vec<OpenTransaction>),
+    /// No coordinator will end these transactions.
+    TransactionsHanging(Vec<PartitionTransaction>),
     /// The dead-letter topic of a share group would lose letters, or the records in them.
     WrongDeadLetterTopic {
         /// The id of the group, which may not exist yet.
@@ -208,6 +217,8 @@ pub enum Subject<'a> {
     Records(&'a [DamagedRecords]),
     /// Some transactions.
     Transactions(&'a [OpenTransaction]),
+    /// Some transactions whose transactional ids are not known.
+    PartitionTransactions(&'a [PartitionTransaction]),
     /// The group with this id.
     Group(&'a str),
     /// The mirror with this name.
@@ -250,6 +261,8 @@ impl Finding {
             Self::BadlySpread(_) => FindingCode::RacksBadlyUsed,
             Self::DependsOnOneRack(_) => FindingCode::RacksTooFew,
             Self::UnreplicatedInternalTopics(_) => FindingCode::InternalTopicUnreplicated,
+            Self::UnsyncedInternalTopics { .. } => FindingCode::InternalTopicUnsynced,
+            Self::TransactionsHanging(_) => FindingCode::TransactionHanging,
             Self::TransactionsUnknown { .. } => FindingCode::TransactionsUnknown,
             Self::TransactionsStuck(_) => FindingCode::TransactionStuck,
             Self::WrongDeadLetterTopic { .. } => FindingCode::DeadLetterTopicWrong,
@@ -294,7 +307,9 @@ impl Finding {
             Self::DirectoryFailed { broker, path } | Self::DiskAlmostFull { broker, path } => {
                 Subject::LogDirectory { broker: *broker, path }
             }
-            Self::UnreplicatedInternalTopics(topics) => Subject::Topics(topics),
+            Self::UnreplicatedInternalTopics(topics) | Self::UnsyncedInternalTopics { internal: topics, .. } => {
+                Subject::Topics(topics)
+            }
             Self::NoLeader(partitions)
             | Self::AcksAllStalled(partitions)
             | Self::UnderMinIsr(partitions)
@@ -303,6 +318,7 @@ impl Finding {
             | Self::DependsOnOneRack(partitions) => Subject::Partitions(partitions),
             Self::RecordsLost(records) | Self::ReplicasDamaged(records) => Subject::Records(records),
             Self::TransactionsStuck(transactions) => Subject::Transactions(transactions),
+            Self::TransactionsHanging(transactions) => Subject::PartitionTransactions(transactions),
             Self::WrongDeadLetterTopic { group, .. }
             | Self::ShareGroupBlocked { group, .. }
             | Self::StreamsGroupNotReady { group, .. }
@@ -375,6 +391,14 @@ impl Finding {
             Self::DependsOnOneRack(_) => "Add replicas or racks if these partitions have to survive that.",
             Self::UnreplicatedInternalTopics(_) => {
                 "The loss of one broker stops some groups or transactions. Add replicas with `dohle kafka-reassign-partitions`."
+            }
+            Self::UnsyncedInternalTopics { .. } => {
+                "A power cut of all replicas keeps the records, but can take the latest offsets, transactions and \
+                 acknowledgements. Set log.flush.interval.messages=1 on the brokers."
+            }
+            Self::TransactionsHanging(_) => {
+                "No coordinator will end them, so consumers with read_committed wait until you abort them. \
+                 `dohle status transactions` prints the command for each one."
             }
             Self::TransactionsUnknown { .. } => "Its coordinators may be loading. If this lasts, read its log.",
             Self::ShareGroupBlocked { cause, .. } => cause.remedy(),
@@ -469,6 +493,14 @@ impl fmt::Display for Finding {
             }
             Self::UnreplicatedInternalTopics(topics) => {
                 write!(f, "internal topics with only one replica: {}", topics.join(", "))
+            }
+            Self::UnsyncedInternalTopics { internal, synced } => {
+                write!(f, "flush.messages=1 applies to {}, but not to {}", named("topic", synced), internal.join(", "))
+            }
+            Self::TransactionsHanging(transactions) => {
+                let named = Vec::from_iter(transactions.iter().take(NAMED_MAX).map(ToString::to_string));
+                let more = if transactions.len() > NAMED_MAX { ", ..." } else { "" };
+                write!(f, "{}: {}{more}", counted(transactions.len(), "hanging transaction"), named.join(", "))
             }
             Self::TransactionsUnknown { broker, reason } => {
                 write!(f, "broker {broker} does not report on transactions: {reason}")

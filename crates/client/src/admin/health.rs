@@ -14,14 +14,15 @@ use futures_util::future::{join, join_all, join3};
 use super::findings::racks;
 use super::mirrors::Mirrors;
 use super::{
-    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Finding, Liveness,
-    LogDirDescription, NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription, UnansweredBrokers,
-    only,
+    Admin, ClusterDamage, ConfigEntry, ConfigResourceType, DescribeConfigsOptions, Finding, HangingTransactions,
+    Liveness, LogDirDescription, NotReadyCause, OpenTransaction, QuorumInfo, RemoteStorage, TopicDescription,
+    UnansweredBrokers, only,
 };
 use crate::cluster::{Node, Route};
 use crate::errors::ClientError;
 
 const MIN_ISR: &str = "min.insync.replicas";
+const FLUSH_MESSAGES: &str = "flush.messages";
 const ROLES: &str = "process.roles";
 /// Properties that ask for a number of brokers, what fails with fewer, and the topic that is then missing. Once it
 /// exists, the property has no effect.
@@ -50,6 +51,8 @@ pub struct ClusterHealth {
     pub topics: usize,
     /// Their partitions.
     pub partitions: Vec<PartitionHealth>,
+    /// Whether each topic has `flush.messages=1`, as far as the client may see that.
+    pub syncs_each_record: BTreeMap<String, bool>,
     /// The share groups by id, each summed up over the brokers that have answered. Its backlog and the age of its
     /// oldest record are -1 if they are not known.
     pub share_groups: BTreeMap<String, ShareGroupHealth>,
@@ -62,6 +65,9 @@ pub struct ClusterHealth {
     pub stuck_transactions: Vec<OpenTransaction>,
     /// The brokers that are up, but have not reported on their transactions.
     pub silent_on_transactions: UnansweredBrokers,
+    /// The transactions that no coordinator will end. `None` unless [`Admin::examine_hanging_transactions`] has
+    /// searched for them.
+    pub hanging_transactions: Option<HangingTransactions>,
     /// The buckets and the tiered topics of the brokers that have answered.
     pub remote_storage: RemoteStorage,
     /// The mirrors, as the brokers that have answered know them.
@@ -91,6 +97,8 @@ pub enum HiddenPart {
     BrokerConfigs,
     /// Needs DescribeConfigs on each topic.
     TopicConfigs,
+    /// Needs Describe on the cluster, on `__transaction_state` and on all transactional ids, and Read on each topic.
+    HangingTransactions,
 }
 
 /// Something that works only with a certain number of brokers.
@@ -167,6 +175,14 @@ struct BrokerAnswers {
     waiting_streams_groups: Vec<String>,
 }
 
+/// The topics that the client may describe.
+#[derive(Default)]
+struct Topics {
+    count: usize,
+    partitions: Vec<PartitionHealth>,
+    syncs_each_record: BTreeMap<String, bool>,
+}
+
 /// How much of a cluster is examined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
@@ -184,7 +200,7 @@ impl Admin {
 
     /// Like [`describe_health`](Self::describe_health) but much faster in a large cluster. It asks only the nodes that
     /// have answered in `liveness`. Its
-    /// [findings](ClusterHealth::findings) lack only the stuck transactions.
+    /// [findings](ClusterHealth::findings) lack only the stuck transactions and the note about `flush.messages`.
     /// The log directories list no replicas, `min_isr` is 1 in topics whose replicas are all in sync and as well
     /// spread over the racks as possible, no streams group is described, and no backlog is measured.
     pub async fn describe_health_briefly(&self, liveness: &Liveness) -> Result<ClusterHealth, ClientError> {
@@ -203,9 +219,8 @@ impl Admin {
             answers.state.failure = admin.examine_broker(node.id, detail, &mut answers).await.err();
             (node, Ok(answers))
         });
-        let (examined, partitions) =
-            join(join_all(examined), admin.examine_partitions(detail, &racks, &mut hidden)).await;
-        let (topics, partitions) = partitions?;
+        let (examined, topics) = join(join_all(examined), admin.examine_partitions(detail, &racks, &mut hidden)).await;
+        let Topics { count: topics, partitions, syncs_each_record } = topics?;
         let exists = |topic: &str| partitions.iter().any(|partition| partition.topic == topic);
         let has_share_groups = examined.iter().any(|(_, answers)| answers.as_ref().is_ok_and(|it| it.has_share_groups));
         // Settings of small clusters that predate share groups are no problem until somebody uses one.
@@ -237,11 +252,13 @@ impl Admin {
             quorum: liveness.quorum.clone(),
             topics,
             partitions,
+            syncs_each_record,
             share_groups: BTreeMap::new(),
             silent_on_share_groups: Vec::new(),
             waiting_streams_groups: BTreeMap::new(),
             stuck_transactions: Vec::new(),
             silent_on_transactions: Vec::new(),
+            hanging_transactions: None,
             remote_storage,
             mirrors: Mirrors::merge(mirrors),
             damage,
@@ -331,13 +348,12 @@ impl Admin {
         Ok(())
     }
 
-    /// Returns the number of topics, and all partitions.
     async fn examine_partitions(
         &self,
         detail: Detail,
         racks: &Racks<'_>,
         hidden: &mut BTreeSet<HiddenPart>,
-    ) -> Result<(usize, Vec<PartitionHealth>), ClientError> {
+    ) -> Result<Topics, ClientError> {
         let topics = self.list_topics().await?;
         let needs_min_isr = |topic: &TopicDescription| {
             let mut partitions = topic.partitions.iter();
@@ -349,9 +365,10 @@ impl Admin {
         };
         let resources = topics.iter().filter(|(_, topic)| needs_min_isr(topic));
         let resources: Vec<_> = resources.map(|(name, _)| ConfigResourceType::Topic.named(name)).collect();
-        let options = DescribeConfigsOptions { names: Some(vec![MIN_ISR.to_owned()]), include_synonyms: false };
+        let names = Some([MIN_ISR, FLUSH_MESSAGES].map(str::to_owned).to_vec());
+        let options = DescribeConfigsOptions { names, include_synonyms: false };
         let mut configs = self.describe_configs(&resources, &options).await;
-        let (count, mut partitions) = (topics.len(), Vec::new());
+        let mut examined = Topics { count: topics.len(), ..Topics::default() };
         for (name, topic) in topics {
             let configs = configs.remove(&ConfigResourceType::Topic.named(&name)).unwrap_or_else(|| Ok(Vec::new()));
             let configs = match visible(configs, HiddenPart::TopicConfigs, hidden) {
@@ -359,8 +376,13 @@ impl Admin {
                 Err(ClientError::Refused { .. }) => None,
                 configs => configs?,
             };
-            let min_isr = configs.and_then(|configs| number(&configs, MIN_ISR)).unwrap_or(1);
-            partitions.extend(topic.partitions.into_iter().map(|partition| PartitionHealth {
+            let configs = configs.unwrap_or_default();
+            // A brief look has the settings of only some topics, so its note would come and go.
+            if let Some(count) = value(&configs, FLUSH_MESSAGES).filter(|_| detail == Detail::Full) {
+                examined.syncs_each_record.insert(name.clone(), count == "1");
+            }
+            let min_isr = number(&configs, MIN_ISR).unwrap_or(1);
+            examined.partitions.extend(topic.partitions.into_iter().map(|partition| PartitionHealth {
                 topic: name.clone(),
                 index: partition.index,
                 leader: partition.leader,
@@ -369,7 +391,7 @@ impl Admin {
                 isr: partition.isr,
             }));
         }
-        Ok((count, partitions))
+        Ok(examined)
     }
 }
 

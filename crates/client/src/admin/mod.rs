@@ -23,6 +23,7 @@ mod findings;
 mod group_lag;
 mod group_offsets;
 mod groups;
+mod hanging_transactions;
 mod health;
 mod lag_history;
 mod liveness;
@@ -55,6 +56,7 @@ mod tests;
 mod throttles;
 mod topics;
 mod traffic;
+mod transaction_lists;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -81,6 +83,7 @@ pub use self::findings::{AffectedPartitions, ControllerState, Finding, FindingCo
 pub use self::group_lag::{GroupLag, GroupLags, Lag, LagDetail, LagFinding, PartitionProgress, TopicLag};
 pub use self::group_offsets::{CommittedOffset, CommittedOffsets, PartitionLag};
 pub use self::groups::{ConsumerGroupDescription, GroupListing, MemberDescription};
+pub use self::hanging_transactions::{HangingTransactions, PartitionTransaction};
 pub use self::health::{
     BrokerDown, BrokerHealth, BrokerRequirement, BrokerState, ClusterHealth, HiddenPart, PartitionHealth,
 };

@@ -24,7 +24,7 @@ use crate::fetcher::PartitionName;
 use crate::scatter::results_for;
 
 /// The states of a transaction that has begun, and whose markers are not all written.
-const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+pub(super) const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
 /// The open transactions whose ids the client may describe.
 #[derive(Clone, Debug, Default)]

@@ -46,6 +46,7 @@ impl Admin {
 
     /// Those of these producers whose transactions hang: they are open in the partition, but no coordinator will end
     /// them there. Producers that have written since `before_ms`, in milliseconds since 1970, are left out.
+    /// This is the rule of Kafka's tool, which needs that margin. [`Self::search_hanging_transactions`] does not.
     pub async fn find_hanging_transactions(
         &self,
         producers: BTreeMap<PartitionName, Vec<ProducerState>>,
@@ -58,8 +59,11 @@ impl Admin {
             open.extend(old.map(|producer| (partition.clone(), producer)));
         }
         let producer_ids = open.iter().map(|(_, producer)| producer.producer_id).collect();
-        let coordinated = self.coordinated_partitions(producer_ids).await?;
-        open.retain(|(partition, producer)| !coordinated.contains(&(producer.producer_id, partition.clone())));
+        let latest = self.latest_transactions(producer_ids).await?;
+        open.retain(|(partition, producer)| {
+            let mut known = latest.get(&producer.producer_id).into_iter().flatten().flatten();
+            !known.any(|it| it.partitions.contains(partition))
+        });
         Ok(open)
     }
 

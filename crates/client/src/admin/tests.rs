@@ -303,6 +303,7 @@ fn calls_can_move_between_threads(admin: &Admin, partition: &crate::PartitionNam
         drop(admin.force_terminate_transaction("").await);
         drop(admin.describe_producers(partitions, None).await);
         drop(admin.find_hanging_transactions(BTreeMap::new(), 0).await);
+        drop(admin.search_hanging_transactions(&BTreeSet::new()).await);
         drop(admin.abort_transaction(partition, producer).await);
         drop(admin.describe_features(None).await);
         drop(admin.update_features(&[], UpgradeType::Upgrade, execution).await);

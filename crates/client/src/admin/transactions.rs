@@ -1,6 +1,6 @@
 //! Transactions, as their coordinators know them (KIP-664).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::{
@@ -101,28 +101,28 @@ impl Admin {
         cluster.ask_coordinator((CoordinatorKind::Transaction, id), i16::MAX, &request, check).await.map(drop)
     }
 
-    /// The partitions in which coordinators will end the transactions of these producers.
-    pub(super) async fn coordinated_partitions(
+    /// The latest transactions of those of these producer ids that coordinators list. `None` stands for one that has
+    /// expired or moved since it was listed.
+    pub(super) async fn latest_transactions(
         &self,
         producer_ids: BTreeSet<i64>,
-    ) -> Result<BTreeSet<(i64, PartitionName)>, ClientError> {
-        let mut coordinated = BTreeSet::new();
+    ) -> Result<BTreeMap<i64, Vec<Option<TransactionDescription>>>, ClientError> {
+        let mut latest = BTreeMap::<_, Vec<_>>::new();
         // An empty filter would list all.
         if producer_ids.is_empty() {
-            return Ok(coordinated);
+            return Ok(latest);
         }
         let filter = TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
         let listed = self.list_transactions(&filter).await?;
         let described = self.describe_transactions(&Vec::from_iter(listed.iter().map(|it| it.id.clone()))).await;
         for listing in listed {
-            match &described[&listing.id] {
-                Ok(it) => coordinated.extend(it.partitions.iter().map(|at| (listing.producer_id, at.clone()))),
-                // It has expired since it was listed.
-                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
-                Err(error) => return Err(error.clone()),
-            }
+            let description = match &described[&listing.id] {
+                Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => None,
+                description => Some(description.clone()?),
+            };
+            latest.entry(listing.producer_id).or_default().push(description);
         }
-        Ok(coordinated)
+        Ok(latest)
     }
 }
 

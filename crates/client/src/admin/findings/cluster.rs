@@ -10,9 +10,10 @@ use dohle_model::{BrokerId, TopicName, Uuid};
 use dohle_seams::reserve_bytes;
 
 use super::{AffectedPartitions, Finding, NAMED_MAX};
+use crate::admin::dead_letters::JOURNAL_SUFFIX;
 use crate::admin::{
-    BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HiddenPart, Liveness, LogDirDescription,
-    PartitionHealth, QuorumInfo,
+    BlockingCause, BrokerCondition, BrokerDown, BrokerState, ClusterHealth, HangingTransactions, HiddenPart, Liveness,
+    LogDirDescription, PartitionHealth, QuorumInfo,
 };
 use crate::cluster::Node;
 
@@ -53,6 +54,10 @@ impl fmt::Display for HiddenPart {
             Self::Mirrors => "mirrors, if there are any: needs Describe on the cluster",
             Self::BrokerConfigs => "settings of brokers: needs DescribeConfigs on the cluster",
             Self::TopicConfigs => "min.insync.replicas of some topics: needs DescribeConfigs on them",
+            Self::HangingTransactions => {
+                "hanging transactions: needs Describe on the cluster, on __transaction_state and on all transactional \
+                 ids, and Read on the topics"
+            }
         })
     }
 }
@@ -147,6 +152,8 @@ impl ClusterHealth {
         let depending = self.affected(|it| !it.survives_rack(&racks) && !it.could_survive_rack(&racks));
         findings.extend(depending.map(Finding::DependsOnOneRack));
         findings.extend(self.unreplicated_internal_topics());
+        findings.extend(self.unsynced_internal_topics());
+        findings.extend(self.hanging_transactions.as_ref().and_then(HangingTransactions::finding));
         if !self.stuck_transactions.is_empty() {
             findings.push(Finding::TransactionsStuck(self.stuck_transactions.clone()));
         }
@@ -235,6 +242,21 @@ impl ClusterHealth {
         let internal = topics.into_iter().filter(|topic| TopicName::from(*topic).is_internal());
         let internal: Vec<String> = internal.map(str::to_owned).collect();
         (!internal.is_empty()).then_some(Finding::UnreplicatedInternalTopics(internal))
+    }
+
+    fn unsynced_internal_topics(&self) -> Option<Finding> {
+        let topics = &self.syncs_each_record;
+        // Such a topic has copied the setting from its dead-letter topic, and keeps it when that one loses it.
+        let is_journal = |topic: &str| topic.strip_suffix(JOURNAL_SUFFIX).is_some_and(|it| topics.contains_key(it));
+        let (mut synced, mut internal) = (Vec::new(), Vec::new());
+        for (topic, is_synced) in topics {
+            match (TopicName::from(topic.as_str()).is_internal(), is_synced) {
+                (true, false) => internal.push(topic.clone()),
+                (false, true) if !is_journal(topic) => synced.push(topic.clone()),
+                _ => {}
+            }
+        }
+        (!synced.is_empty() && !internal.is_empty()).then_some(Finding::UnsyncedInternalTopics { internal, synced })
     }
 
     fn findings_in_groups(&self) -> Vec<Finding> {

@@ -92,6 +92,7 @@ finding_codes! {
     TooFewBrokers = "too-few-brokers", Critical, FailsAndWaits;
     BrokersCordoned = "brokers-cordoned", Critical, Fails;
     TransactionStuck = "transaction-stuck", Critical, FailsAndWaits;
+    TransactionHanging = "transaction-hanging", Critical, Fails;
     TransactionsUnknown = "transactions-unknown", Unknown, Waits;
     BucketNotSet = "bucket-not-set", Critical, FailsAndWaits;
     BucketPartlySet = "bucket-partly-set", Warning, Fails;
@@ -118,6 +119,7 @@ finding_codes! {
     RacksBadlyUsed = "racks-badly-used", Note, None;
     RacksTooFew = "racks-too-few", Note, None;
     InternalTopicUnreplicated = "internal-topic-unreplicated", Note, None;
+    InternalTopicUnsynced = "internal-topic-unsynced", Note, None;
     RecordsSetAside = "records-set-aside", Note, None;
     StrayTopics = "stray-topics", Note, None;
     DeadLetterTopicWrong = "dead-letter-topic-wrong", Note, None;
