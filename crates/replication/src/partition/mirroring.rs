@@ -192,7 +192,7 @@ impl Partition {
         aborts: bool,
     ) -> Result<Option<Offset>, MirrorError> {
         let epoch = epoch.max(self.reader().leader_epoch_at(at.end.plus(-1))).unwrap_or(LeaderEpoch(0));
-        let batches = self.lock_log().placeholders(end, epoch, aborts, self.environment.clock.now_ms());
+        let batches = self.lock_log().placeholders(end, epoch, aborts);
         batches.map(|batches| self.append_mirrored(at, &batches, end)).transpose()
     }
 

@@ -99,6 +99,9 @@ fn archive_continues_after_a_gap_with_its_records() {
             west.place(EVENTS, &[2, 3, 1]).await;
             east.write(EVENTS, &["next"]).await;
             assert_eq!(west.read_committed(EVENTS, 7).await, expected);
+            let log = west.read(EVENTS).await;
+            let (offset, first) = log.entries.range(2..).find(|(_, entry)| entry.value().is_some()).unwrap();
+            assert_eq!(until(async || west.list_offset(EVENTS, first.timestamp).await).await, *offset);
         });
     }
 }
@@ -122,4 +125,21 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
             wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
         });
     }
+}
+
+#[test]
+fn copying_continues_after_a_pause_behind_a_skipped_batch() {
+    simulate(7, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[], &["a"]).await;
+        let damage = async {
+            east.write(EVENTS, &["b"]).await;
+            east.wound_at(1, EVENTS, 1, Wound::Flip(65));
+        };
+        unnoticed(east, west, true, damage).await;
+        west.wait_for_failure(MirrorFailureCause::Damaged).await;
+        west.try_to(MirrorOperation::Recover).await.unwrap();
+        wait_for(async || west.read(EVENTS).await, |log| log.end == 2).await;
+        unnoticed(east, west, true, east.write(EVENTS, &["c"])).await;
+        wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "c"]).await;
+    });
 }

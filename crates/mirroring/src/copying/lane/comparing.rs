@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dohle_log::is_for_skipped_offsets;
 use dohle_metadata::Image;
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -132,8 +133,7 @@ impl LanePartition {
         if led.partition.directory().is_almost_full() {
             led.follow_start(shared, source.start);
         }
-        // A batch without records and without a producer may stand for a damaged one.
-        let unconfirmed = own.batch.filter(|it| end > source.start && (it.record_count > 0 || it.has_producer_id()));
+        let unconfirmed = own.batch.filter(|it| end > source.start && !is_for_skipped_offsets(it));
         self.cursor = Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0), gap_end });
         Ok(())
     }
