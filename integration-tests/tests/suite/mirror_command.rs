@@ -111,6 +111,10 @@ fn wrong_settings(Pair { source, copy }: &mut Pair) -> Result<()> {
     run(copy, "mirror pause --mirror main --topics orders,odrers", 1, "matches odrers")?;
     run(copy, "mirror delete --mirror main", 1, "not stopped")?;
     run(copy, "mirror alter --mirror main --groups billing --delete-config client.id", 0, "")?;
+    run(copy, "mirror alter --mirror main --config mirror.topic.properties.exclude=retention.ms", 0, "")?;
+    let end_archive = "mirror alter --mirror main --delete-config mirror.topic.properties.exclude";
+    run(copy, end_archive, 1, "retention.ms, so these topics take that from the source: orders")?;
+    run(copy, &format!("{end_archive} --yes"), 0, "Changed")?;
     run(source, "mirror read-only --topics orders", 0, "Read-only: orders")?;
     run(source, "mirror writable --topics .*", 0, "Writable: orders")?;
     let described: Value = serde_json::from_str(&run(copy, "mirror describe --json", 0, "")?)?;

@@ -161,14 +161,17 @@ impl Admin {
         self.alter_mirror(&creation(name, MirrorOperation::Create, source_cluster_id, settings)).await.map(drop)
     }
 
-    /// Sets the settings with a value, and removes those without one.
+    /// Sets the settings with a value, and removes those without one. Without `may_truncate`, the controller refuses a
+    /// change with which a topic would take a limit of retention from the source.
     pub async fn alter_mirror_settings(
         &self,
         name: &str,
         changes: &BTreeMap<String, Option<String>>,
+        may_truncate: bool,
     ) -> Result<(), ClientError> {
         let configs = changes.clone().into_iter().map(|(name, value)| AlteredConfig { name, value }).collect();
-        self.alter_mirror(&AlterMirrorRequest { configs, ..request(name, MirrorOperation::Alter) }).await.map(drop)
+        let request = AlterMirrorRequest { configs, may_truncate, ..request(name, MirrorOperation::Alter) };
+        self.alter_mirror(&request).await.map(drop)
     }
 
     /// Carries out an operation that needs no settings, on some topics or on the whole mirror. The name is empty for

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dohle_metadata::mirrors::{MirrorImage, MirrorTopic, moved_record};
+use dohle_metadata::mirrors::{MirrorImage, MirrorTopic, RETENTION_LIMITS, moved_record};
 use dohle_metadata::{Image, TopicImage, features};
 use dohle_model::TopicName;
 use dohle_protocol::ErrorCode;
@@ -56,7 +56,7 @@ impl Alteration<'_> {
         let (mirror, named) = (|| find(image, &request.name), request.topics.as_deref().unwrap_or_default());
         match check_request(image, request)? {
             MirrorOperation::Create => self.create()?,
-            MirrorOperation::Alter => self.records = replace(image, &self.configured(mirror()?.clone())?)?,
+            MirrorOperation::Alter => self.alter(mirror()?)?,
             MirrorOperation::Pause => self.change_state(mirror()?, MirrorState::Paused)?,
             MirrorOperation::Resume => self.change_state(mirror()?, MirrorState::Mirroring)?,
             MirrorOperation::ForceStop => self.change_state(mirror()?, MirrorState::Stopping)?,
@@ -132,11 +132,21 @@ impl Alteration<'_> {
         Ok(())
     }
 
+    fn alter(&mut self, mirror: &MirrorImage) -> Result<(), ApiError> {
+        let (image, altered) = (self.context.image, self.configured(mirror.clone())?);
+        if !self.request.may_truncate {
+            check_retention_stays(image, &altered)?;
+        }
+        self.records = replace(image, &altered)?;
+        Ok(())
+    }
+
     fn reverse(&mut self, named: &[AlteredTopic]) -> Result<(), ApiError> {
         let (image, may_truncate, now_ms) = (self.context.image, self.request.may_truncate, self.now_ms);
         let mut mirror =
             self.configured(image.mirrors().get(&self.request.name).cloned().unwrap_or(self.new_mirror()?))?;
         check_not_paused(&mirror.stored)?;
+        check_retention_stays(image, &mirror)?;
         let was_stopped = std::mem::replace(&mut mirror.stored.state, MirrorState::Mirroring) == MirrorState::Stopped;
         self.for_each(named, |topic, asked| topics::reverse(image, &mirror, topic, asked, may_truncate, now_ms));
         if !self.records.is_empty() {
@@ -215,6 +225,26 @@ fn check_request(image: &Image, request: &AlterMirrorRequest) -> Result<MirrorOp
 fn check_not_paused(mirror: &MirrorImage) -> Result<(), ApiError> {
     if mirror.state == MirrorState::Paused {
         return Err(invalid(format!("The whole mirror {} is paused. Resume it without naming topics.", mirror.name)));
+    }
+    Ok(())
+}
+
+/// Refuses settings with which a topic would take a limit of retention from the source, and so lose older records.
+fn check_retention_stays(image: &Image, altered: &Mirror) -> Result<(), ApiError> {
+    // Settings that this release cannot use must stay repairable.
+    let Some(Ok(present)) = image.mirrors().get(&altered.stored.name).cloned().map(Mirror::parse) else {
+        return Ok(());
+    };
+    let is_new = |name: &&str| altered.config.copies_topic_config(name) && !present.config.copies_topic_config(name);
+    for name in RETENTION_LIMITS.into_iter().filter(is_new) {
+        if let Some((topic, _)) = following(image, &present.stored).find(|(_, entry)| !entry.keeps_setting(name)) {
+            let message = format!(
+                "The topic {} would take {name} from the source, and could lose its older records. Keep that in \
+                 mirror.topic.properties.exclude, or remove it with `dohle mirror alter --yes`.",
+                topic.name
+            );
+            return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        }
     }
     Ok(())
 }

@@ -356,6 +356,20 @@ fn retention_of_a_reversed_topic_is_lowered_only_if_its_mirror_would_not_undo_th
 }
 
 #[test]
+fn archive_takes_a_limit_of_its_source_only_with_a_confirmation() {
+    let mut it = Fixture::new();
+    let excluding = |names| with_setting(Alter, "mirror.topic.properties.exclude", names);
+    it.alter(excluding("retention.*")).unwrap();
+    assert_refused(it.alter(excluding("retention.ms")), "retention.bytes");
+    assert_refused(it.alter(excluding("segment.bytes")), "older records");
+    let reversal = AlterMirrorRequest { configs: excluding("").configs, ..for_topic(Reverse, "own") };
+    assert_refused(it.alter(AlterMirrorRequest { may_truncate: true, ..reversal }), "older records");
+    assert!(it.entry("t").has_own_retention);
+    it.alter(AlterMirrorRequest { may_truncate: true, ..excluding("segment.bytes") }).unwrap();
+    assert!(!it.entry("t").has_own_retention);
+}
+
+#[test]
 fn rebuild_pauses_what_may_have_been_stopped() {
     let mut it = Fixture::new();
     it.reverse("own", it.id("own"), 2).unwrap();

@@ -190,6 +190,9 @@ pub(super) struct AlterOptions {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) delete_config: Vec<String>,
 
+    /// Let topics with their own retention take that of the source; without this, such a change is refused
+    #[arg(long, short)]
+    pub(super) yes: bool,
     /// Only show what would happen
     #[arg(long)]
     pub(super) dry_run: bool,

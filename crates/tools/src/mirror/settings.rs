@@ -3,15 +3,18 @@
 //! References stay as they are, because they lead to files of the brokers. Settings are validated before they are sent,
 //! so that a password that was written out by mistake does not leave this machine.
 
+use std::io;
 use std::process::ExitCode;
 
 use dohle_client::Admin;
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorSettings};
 use dohle_config::MirrorConfig;
+use dohle_metadata::mirrors::RETENTION_LIMITS;
 use dohle_model::TopicName;
 
 use super::creation::advise;
 use super::options::{AlterOptions, Definition};
+use super::recovery::UNCONFIRMED;
 use super::{named, plain, preview, require, say, tell};
 use crate::files::repeated;
 use crate::tool::{Ended, Failure, read_properties};
@@ -67,12 +70,14 @@ pub(super) fn validate(settings: &MirrorSettings) -> Result<MirrorConfig, Failur
     MirrorConfig::parse(settings).map_err(|error| Failure::text(plain(error)))
 }
 
-pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_config, dry_run }: &AlterOptions) -> Ended {
+pub(super) async fn alter(admin: &Admin, options: &AlterOptions) -> Ended {
+    let AlterOptions { definition, delete_config, yes, dry_run } = options;
     let (name, given) = (&definition.mirror, given(definition)?);
     if given.is_empty() && delete_config.is_empty() {
         return Err(Failure::text("Name a setting to change, as with --config NAME=VALUE or --delete-config NAME."));
     }
-    let mut settings = stored(&require(admin, name).await?)?;
+    let mirror = require(admin, name).await?;
+    let mut settings = stored(&mirror)?;
     for deleted in delete_config {
         if given.contains_key(deleted) {
             return Err(Failure::text(format!("{deleted} cannot be both set and deleted.")));
@@ -80,15 +85,32 @@ pub(super) async fn alter(admin: &Admin, AlterOptions { definition, delete_confi
         settings.remove(deleted).ok_or_else(|| Failure::text(format!("The mirror has no setting {deleted}.")))?;
     }
     settings.extend(given.clone());
-    validate(&settings)?;
+    let has_loss = show_loss(&mirror, &validate(&settings)?)?;
     if *dry_run {
         advise(admin, name, &settings).await;
         return preview(format!("Settings that would change: {}", named(given.keys().chain(delete_config))));
     }
+    if has_loss && !yes {
+        return Err(Failure::text(UNCONFIRMED));
+    }
     let deletions = delete_config.iter().map(|name| (name.clone(), None));
     let changes = given.into_iter().map(|(name, value)| (name, Some(value))).chain(deletions).collect();
-    admin.alter_mirror_settings(name, &changes).await?;
+    admin.alter_mirror_settings(name, &changes, has_loss).await?;
     say(format!("Changed in the mirror {name}: {}", named(changes.keys())))?;
     advise(admin, name, &settings).await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Names the topics that would take limits of retention from the source. Returns whether there are any.
+fn show_loss(mirror: &MirrorDescription, altered: &MirrorConfig) -> io::Result<bool> {
+    let Ok(present) = MirrorConfig::parse(&mirror.settings) else { return Ok(false) };
+    let is_new = |name: &&str| altered.copies_topic_config(name) && !present.copies_topic_config(name);
+    let limits = named(RETENTION_LIMITS.into_iter().filter(is_new));
+    let topics = named(mirror.topics.iter().filter(|(_, topic)| topic.follows_source()).map(|(name, _)| name));
+    if limits.is_empty() || topics.is_empty() {
+        return Ok(false);
+    }
+    say(format!("The mirror no longer excludes {limits}, so these topics take that from the source: {topics}"))?;
+    say("Unless they are reversed, they can lose all the older records that the source no longer has.")?;
+    Ok(true)
 }
