@@ -191,7 +191,8 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     stopping.wait_for_error(&["Waiting", "orders"], PATIENCE)?;
     stopping.signal(Signal::INT);
     ensure!(stopping.finish(PATIENCE)?.status.code() == Some(130));
-    run(copy, "mirror recover --mirror main", 1, "orders-0 overtaken 0 to 2 3 to 4 5")?;
+    let plan = run(copy, "mirror recover --mirror main", 1, "orders-0 overtaken 0 to 2 3 to 4 5")?;
+    ensure!(plan.contains("Until it has caught up"), "{plan}");
     run(copy, "kafka-get-offsets --topic orders --time earliest", 0, "orders:0:0")?;
     run(copy, "mirror recover --mirror main --truncate", 0, "Recovering: orders")?;
     run(copy, VERIFY, 0, "Compared 1 offset")?;

@@ -63,6 +63,15 @@ impl Failure {
         Self { cause: MirrorFailureCause::Damaged, recovery_offset: end, message }
     }
 
+    /// Each open transaction needs an offset of the gap for the marker that aborts it.
+    pub(super) fn narrow_gap(end: Offset) -> Self {
+        let message = format!(
+            "The gap at offset {end} has too few offsets to abort the open transactions. Once the source has deleted \
+             more records, resume the mirror, and recover again."
+        );
+        Self { cause: MirrorFailureCause::Damaged, recovery_offset: end, message }
+    }
+
     pub(super) fn old_format(end: Offset, behind: Offset) -> Self {
         let message =
             format!("The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store.");

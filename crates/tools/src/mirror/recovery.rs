@@ -15,6 +15,12 @@ use crate::tool::{Ended, Failure};
 pub(super) const UNCONFIRMED: &str =
     "Nothing was changed. Save the records that you need, and add --yes to give them up.";
 pub(super) const DRY_RUN: &str = "Nothing was changed, because of --dry-run.";
+pub(super) const FURTHER_GAPS: &str = "Until it has caught up, a partition that skips offsets or is copied anew also skips \
+    whatever the source deletes before it is copied. Its leader logs these offsets.";
+pub(super) const PARTIAL_TRANSACTIONS: &str = "Readers can see only a part of a transaction that has records before or \
+    among the skipped offsets, even with read_committed.";
+pub(super) const UNCOMMITTED: &str = "A partition that gives up its last records also loses those beyond its high \
+    watermark, which producers with acks=1 may have written. The offsets above do not include them.";
 
 pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     let mirror = options.selection.describe(admin).await?;
@@ -56,6 +62,7 @@ async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -
     let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
     let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
     let (mut rows, mut offsets, mut cuts) = (Vec::new(), Offsets::new(), Offsets::new());
+    let mut may_skip_more = false;
     for (topic, index, failure) in failures {
         let partition = ((*topic).to_owned(), *index);
         let (start, end, next) = (starts[&partition], ends[&partition], failure.recovery_offset.unwrap_or(0));
@@ -64,6 +71,7 @@ async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -
             Some(MirrorFailureCause::Diverged) => next.max(start),
             _ => start,
         };
+        may_skip_more |= first == start || failure.cause == Some(MirrorFailureCause::Overtaken);
         let cause = failure.cause_name().to_owned();
         rows.push([format!("{topic}-{index}"), cause, span(first, end), span(end, next), next.to_string()]);
         cuts.extend((next < end).then(|| (partition.clone(), next)));
@@ -75,10 +83,14 @@ async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -
         let consequence = if aborts { " Transactions that are open at the gap will be aborted." } else { "" };
         say(format!("{topic}-{index}: {}{consequence}", failure.message))?;
     }
-    if failures.iter().any(|(.., failure)| failure.cause == Some(MirrorFailureCause::Overtaken)) {
-        say(
-            "An overtaken partition also skips what the source has deleted since it failed. Its leader logs the offsets.",
-        )?;
+    if may_skip_more {
+        say(FURTHER_GAPS)?;
+    }
+    if failures.iter().any(|(.., failure)| failure.keeps_records) {
+        say(PARTIAL_TRANSACTIONS)?;
+    }
+    if failures.iter().any(|(.., failure)| failure.cause == Some(MirrorFailureCause::Diverged)) {
+        say(UNCOMMITTED)?;
     }
     show_moved_groups(admin, &cuts).await?;
     Ok(offsets)

@@ -20,7 +20,7 @@ use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 use super::creation::{pass_check, raise_version};
 use super::description::show_table;
 use super::options::ReverseOptions;
-use super::recovery::{DRY_RUN, UNCONFIRMED, show_moved_groups, span};
+use super::recovery::{DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCOMMITTED, UNCONFIRMED, show_moved_groups, span};
 use super::{Wait, find, named, report, require, say, settings, tell};
 use crate::tool::{Ended, Failure};
 
@@ -222,6 +222,13 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
     rows.sort();
     let mut has_loss = !rows.is_empty();
     show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
+    if plan.values().any(|it| it.cut().is_some()) {
+        say(UNCOMMITTED)?;
+    }
+    if plan.values().any(|it| matches!(it.change, Change::Gap(_))) {
+        say(FURTHER_GAPS)?;
+        say(PARTIAL_TRANSACTIONS)?;
+    }
     show_moved_groups(admin, &plan.iter().filter_map(|(key, it)| Some((key.clone(), it.cut()?))).collect()).await?;
     say("Groups get the offsets that they have in the other cluster.")?;
     let repartition_topics: Vec<_> = topics.iter().filter(|it| it.is_repartition_topic).map(|it| &it.name).collect();

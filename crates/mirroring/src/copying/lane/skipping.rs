@@ -42,8 +42,7 @@ impl LedPartition {
             return Ok(end);
         }
         let passed = self.pass(end, start, None, true).await?;
-        passed
-            .ok_or_else(|| CopyError::Failed(Failure::unreadable(end, "has deleted the markers of open transactions")))
+        passed.ok_or_else(|| CopyError::Failed(Failure::narrow_gap(end)))
     }
 
     /// Continues behind the damaged batch with which `bytes` begin, if an operator has permitted exactly that.
