@@ -232,7 +232,8 @@ fn revocations(pair: &Pair) -> Result<()> {
     let reverse = format!("mirror reverse --mirror back --source {} {often}", copy.bootstrap());
     ensure!(run(source, &reverse, 1, "--keep-grants")?.contains("User:eve"));
     change(source, "--remove --force", "eve")?;
-    run(source, &reverse, 0, "are read-only: orders")?;
+    run(source, &format!("{reverse} --follow-retention --dry-run"), 0, "will raise dohle.version to 2.")?;
+    ensure!(run(source, &reverse, 0, "are read-only: orders")?.contains("Raised dohle.version to 3."));
 
     change(copy, "--add", "carl")?;
     wait_for("a new grant", PATIENCE, || run(source, "kafka-acls --list", 0, "User:carl").ok())?;

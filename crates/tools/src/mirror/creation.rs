@@ -25,12 +25,12 @@ pub(super) async fn check(admin: &Admin, CheckOptions { definition, json }: &Che
     let settings = settings::effective(definition, find(admin, name).await?.as_ref())?;
     if *json {
         let check = admin.check_mirror(name, &settings, CheckPurpose::Mirroring).await?;
-        let raises_version = change_version(admin, Execution::ValidateOnly).await?;
+        let raises_version = change_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         print_json(&json::check(&check, raises_version), &mut std::io::stdout())?;
         return Ok(if source_if_passed(&check).is_some() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
-    raise_version(admin, Execution::ValidateOnly).await?;
+    raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
     say("Nothing stands in the way.")?;
     Ok(ExitCode::SUCCESS)
 }
@@ -42,10 +42,10 @@ pub(super) async fn create(admin: &Admin, CreateOptions { definition, dry_run }:
     }
     let (source_id, check) = pass_check(admin, name, &settings, CheckPurpose::Mirroring).await?;
     if *dry_run {
-        raise_version(admin, Execution::ValidateOnly).await?;
+        raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         return preview(format!("The mirror {name} would be created."));
     }
-    raise_version(admin, Execution::Apply).await?;
+    raise_version(admin, MIRRORS_FROM, Execution::Apply).await?;
     admin.create_mirror(name, &source_id, &settings).await?;
     say(format!("Created the mirror {name}."))?;
     wait_for_topics(admin, name, usize::try_from(check.topic_count).unwrap_or(0)).await
@@ -112,24 +112,24 @@ pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings)
     tell(format!("warning: `dohle mirror check` cannot tell what stays behind. {reason}"));
 }
 
-/// Brings `dohle.version` to the level of mirrors, unless it is there, and says so.
-pub(super) async fn raise_version(admin: &Admin, execution: Execution) -> Result<(), Failure> {
-    if change_version(admin, execution).await? {
+/// Brings `dohle.version` to `level`, unless it is there, and says so.
+pub(super) async fn raise_version(admin: &Admin, level: i16, execution: Execution) -> Result<(), Failure> {
+    if change_version(admin, level, execution).await? {
         let verb = if execution == Execution::Apply { "Raised" } else { "The change will raise" };
-        say(format!("{verb} {DOHLE_VERSION} to {MIRRORS_FROM}. That cannot be undone, and shuts out earlier builds."))?;
+        say(format!("{verb} {DOHLE_VERSION} to {level}. That cannot be undone, and shuts out earlier builds."))?;
     }
     Ok(())
 }
 
-/// Returns whether `dohle.version` was below the level of mirrors.
-async fn change_version(admin: &Admin, execution: Execution) -> Result<bool, Failure> {
-    if admin.describe_features(None).await?.features.get(DOHLE_VERSION).is_some_and(|it| it.finalized >= MIRRORS_FROM) {
+/// Returns whether `dohle.version` was below `level`.
+async fn change_version(admin: &Admin, level: i16, execution: Execution) -> Result<bool, Failure> {
+    if admin.describe_features(None).await?.features.get(DOHLE_VERSION).is_some_and(|it| it.finalized >= level) {
         return Ok(false);
     }
-    let levels = [(DOHLE_VERSION.to_owned(), MIRRORS_FROM)];
+    let levels = [(DOHLE_VERSION.to_owned(), level)];
     only(admin.update_features(&levels, UpgradeType::Upgrade, execution).await).map_err(|error| {
         Failure::text(plain(format!(
-            "This needs {DOHLE_VERSION} {MIRRORS_FROM}, which was refused: {}",
+            "This needs {DOHLE_VERSION} {level}, which was refused: {}",
             error.message()
         )))
     })?;

@@ -14,7 +14,8 @@ use dohle_client::admin::mirrors::{
     ReversibleTopic,
 };
 use dohle_client::admin::{Execution, OffsetSpec, Offsets, counted};
-use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION, MIRRORS_FROM};
+use dohle_metadata::mirrors::RETENTION_LIMITS;
 use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 
 use super::creation::{pass_check, raise_version};
@@ -152,6 +153,16 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             named(impossible)
         )));
     }
+    let config = settings::validate(&settings)?;
+    // After a rollback, release 0.2.0 would copy the limits of the other cluster, and delete the older records.
+    let prevents_rollback = !is_unplanned
+        && !follow_retention
+        && topics.iter().any(|topic| !topic.is_repartition_topic)
+        && RETENTION_LIMITS.iter().any(|name| config.copies_topic_config(name));
+    let level = if prevents_rollback { BUCKET_GUARDS_FROM } else { MIRRORS_FROM };
+    if *dry_run || (has_loss && !yes) {
+        raise_version(admin, level, Execution::ValidateOnly).await?;
+    }
     if *dry_run {
         say(DRY_RUN)?;
         return Ok(ExitCode::SUCCESS);
@@ -166,7 +177,7 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
     if has_loss && !yes {
         return Err(Failure::text(UNCONFIRMED));
     }
-    raise_version(admin, Execution::Apply).await?;
+    raise_version(admin, level, Execution::Apply).await?;
     let reversal = ReversalOptions { may_truncate: *yes && is_unplanned, follows_retention: *follow_retention };
     let results = admin.reverse_mirror(name, &source_id, &settings, topics, reversal).await?;
     let status = report(&results, &format!("These topics now belong to the mirror {name}, and are read-only"))?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dohle_client::Admin;
 use dohle_client::admin::Execution;
 use dohle_client::admin::mirrors::{MirrorDescription, MirrorOperation, MirrorState, MirroredTopic, TopicSelection};
+use dohle_metadata::features::MIRRORS_FROM;
 
 use super::creation::raise_version;
 use super::options::{SourceTopics, StateOptions};
@@ -87,10 +88,10 @@ pub(super) async fn make_read_only(admin: &Admin, SourceTopics { topics: pattern
         {
             return Err(Failure::text(format!("The topic {name} belongs to a mirror, and is read-only already.")));
         }
-        raise_version(admin, Execution::ValidateOnly).await?;
+        raise_version(admin, MIRRORS_FROM, Execution::ValidateOnly).await?;
         return preview(format!("Topics that would be read-only: {}", named(topics.keys())));
     }
-    raise_version(admin, Execution::Apply).await?;
+    raise_version(admin, MIRRORS_FROM, Execution::Apply).await?;
     change_access(admin, MirrorOperation::MakeReadOnly, &whole(topics.keys())).await
 }
 
