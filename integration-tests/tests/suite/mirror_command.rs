@@ -196,6 +196,11 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     run(copy, "kafka-get-offsets --topic orders --time earliest", 0, "orders:0:0")?;
     run(copy, "mirror recover --mirror main --truncate", 0, "Recovering: orders")?;
     run(copy, VERIFY, 0, "Compared 1 offset")?;
+    let dry_run = "mirror stop --mirror main --quiet-time 0 --timeout 1 --dry-run";
+    wait_for("a dry run", PATIENCE, || run(copy, dry_run, 0, "would stop for good: orders").ok())?;
+    run(copy, "kafka-topics --create --topic clash", 0, "")?;
+    run(&pair.source, "kafka-topics --create --topic clash", 0, "")?;
+    run(copy, dry_run, 1, "No cut-over was possible")?;
 
     pair.source.kill();
     run(copy, "mirror stop --mirror main --topics orders --force", 0, "now admit producers: orders")?;

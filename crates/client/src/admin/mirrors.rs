@@ -100,6 +100,8 @@ pub struct CutOverOptions<'a> {
     pub kept_groups: &'a str,
     /// Patterns for the groups that get the offsets of the source instead.
     pub copied_groups: &'a str,
+    /// Whether the attempt has its usual result, but stops nothing. Release 0.2.0 answers with INVALID_REQUEST.
+    pub is_dry_run: bool,
 }
 
 impl Admin {
@@ -230,14 +232,15 @@ impl Admin {
         mirror: &MirrorDescription,
         options: CutOverOptions<'_>,
     ) -> Result<CutOver, ClientError> {
-        let CutOverOptions { topics, quiet, timeout, kept_groups, copied_groups } = options;
+        let CutOverOptions { topics, quiet, timeout, kept_groups, copied_groups, is_dry_run } = options;
         let cluster = self.cluster.without_retries().operation("cutOverMirror");
         let missing = || ClientError::refused(ErrorCode::CoordinatorNotAvailable.code(), None);
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).max(1);
         let request = CutOverMirrorRequest {
             name: mirror.name.clone(),
             topics: topics.map(<[String]>::to_vec),
             quiet_ms: i32::try_from(quiet.as_millis()).unwrap_or(i32::MAX),
-            timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+            timeout_ms: if is_dry_run { -timeout_ms } else { timeout_ms },
             kept_groups: kept_groups.to_owned(),
             copied_groups: copied_groups.to_owned(),
         };

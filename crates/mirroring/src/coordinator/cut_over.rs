@@ -62,12 +62,11 @@ impl Coordinator {
         request: &CutOverMirrorRequest,
         called_off: impl Future<Output = ()>,
     ) -> CutOverMirrorResponse {
-        let times = [request.quiet_ms, request.timeout_ms].map(|ms| u64::try_from(ms).map(Duration::from_millis));
-        let [Ok(quiet_time), Ok(timeout)] = times else {
-            return refusal(
-                ErrorCode::InvalidRequest,
-                "The quiet time and the timeout must not be negative.".to_owned(),
-            );
+        // A negated timeout asks for a dry run. Release 0.2.0 refuses that, whereas it would ignore a field, and stop.
+        let (is_dry_run, timeout) =
+            (request.timeout_ms < 0, Duration::from_millis(request.timeout_ms.unsigned_abs().into()));
+        let Ok(quiet_time) = u64::try_from(request.quiet_ms).map(Duration::from_millis) else {
+            return refusal(ErrorCode::InvalidRequest, "The quiet time must not be negative.".to_owned());
         };
         if request.topics.as_ref().is_some_and(Vec::is_empty) {
             return refusal(ErrorCode::InvalidRequest, "The list of topics is empty.".to_owned());
@@ -104,6 +103,7 @@ impl Coordinator {
         let mut attempt = Attempt {
             coordinator: self,
             selection: &selection,
+            is_dry_run,
             kept_groups,
             copied_groups,
             delays: Vec::new(),
@@ -131,6 +131,9 @@ impl Coordinator {
         if !obstacles.is_empty() {
             return CutOverMirrorResponse { obstacles, needs_choice: attempt.needs_choice, ..Default::default() };
         }
+        if is_dry_run {
+            return CutOverMirrorResponse { warnings: attempt.warnings, ..success };
+        }
         let stopping = selection.topics.values().map(|id| id.0).collect();
         let update = UpdateMirrorRequest { name: mirror.to_owned(), stopping, stops_mirror, ..Default::default() };
         let reason = match timeout_at(deadline, self.local.broker.destination.update(update)).await {
@@ -152,6 +155,8 @@ impl Coordinator {
 struct Attempt<'a> {
     coordinator: &'a Coordinator,
     selection: &'a Selection<'a>,
+    /// Whether it copies only what the mirror would copy anyway.
+    is_dry_run: bool,
     /// The groups that the operator says have moved first.
     kept_groups: NamePatterns,
     /// The groups that the operator says have only been tried here.
@@ -184,7 +189,7 @@ impl Attempt<'_> {
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)?;
-        self.finish_offsets(later, &finished).await
+        if self.is_dry_run { Ok(()) } else { self.finish_offsets(later, &finished).await }
     }
 
     /// A broker that is cut off from its controller still answers as the leader, while its successor takes records.

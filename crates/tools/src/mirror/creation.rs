@@ -99,17 +99,20 @@ fn source_if_passed(check: &MirrorCheck) -> Option<String> {
     check.source_cluster_id.clone().filter(|_| check.findings.iter().all(|it| it.severity != MirrorSeverity::Error))
 }
 
-/// Runs the check of an existing mirror, and prints its findings to standard error. None of them ends the command.
-pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings) {
+/// Runs the check of an existing mirror, and prints its findings to standard error. Returns whether an error is among
+/// them.
+pub(super) async fn advise(admin: &Admin, name: &str, settings: &MirrorSettings) -> bool {
     let reason = match timeout(ADVICE_MAX, admin.check_mirror(name, settings, CheckPurpose::Mirroring)).await {
         Ok(Ok(check)) => {
-            return check.findings.iter().for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
+            check.findings.iter().for_each(|it| tell(format!("{}: {}", it.severity.name(), it.message)));
+            return check.findings.iter().any(|it| it.severity == MirrorSeverity::Error);
         }
         Ok(Err(error)) if error.is_authorization_failure() => "It needs Alter on the cluster.".to_owned(),
         Ok(Err(error)) => error.message(),
         Err(_) => "The source has not answered in time.".to_owned(),
     };
     tell(format!("warning: `dohle mirror check` cannot tell what stays behind. {reason}"));
+    false
 }
 
 /// Brings `dohle.version` to `level`, unless it is there, and says so.

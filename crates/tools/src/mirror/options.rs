@@ -51,7 +51,7 @@ changes nothing if its time ends before. A stopped topic cannot be resumed.
 
 Examples:
   dohle mirror stop --mirror main --topics 'orders.*'   cut some topics over
-  dohle mirror stop --mirror main --dry-run             show what would stay behind
+  dohle mirror stop --mirror main --dry-run             show what stands in the way, or stays behind
   dohle mirror stop --mirror main --force               the source is lost: make do with what is copied";
 
 const REVERSE_HELP: &str = "\
@@ -297,7 +297,7 @@ pub(super) struct StopOptions {
     #[arg(long)]
     pub(super) force: bool,
 
-    /// Only print what would stay behind, or with --force what was last known to be missing
+    /// Only try the cut-over, and fail if it is not possible now; with --force, print what was last known to be missing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Groups that have moved first, and keep what they have committed here

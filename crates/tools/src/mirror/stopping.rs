@@ -10,17 +10,20 @@ use dohle_client::admin::counted;
 use dohle_client::admin::mirrors::{
     CutOver, CutOverOptions, MirrorDescription, MirrorOperation, MirrorState, MirroredTopic,
 };
+use dohle_protocol::ErrorCode;
 use tokio::time::Instant;
 
 use super::creation::advise;
 use super::description::show_table;
 use super::options::{Selection, StopOptions};
-use super::{Wait, ago, named, or_unknown, report, require, say, tell};
+use super::{Wait, ago, named, or_unknown, preview, report, require, say, tell};
 use crate::tool::{Ended, Failure};
 
 /// The time of the first attempt, besides the quiet time. Obstacles are only known once an attempt has ended.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(10);
 const PRODUCERS_TIME_MAX: Duration = Duration::from_secs(1);
+/// A dry run outwaits an election or a short lag, but not the clients of the source.
+const DRY_RUN_SECONDS_MAX: u32 = 5;
 
 pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     let (selection, timeout) = (&options.selection, Duration::from_secs(options.timeout.into()));
@@ -30,19 +33,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     if !keep_running_topics(selection, &mut before) {
         say("The stop had begun before this command.")?;
     } else if options.dry_run {
-        if options.force {
-            show_possible_loss(&before)?;
-        } else {
-            show_leftovers(admin, &before).await;
-            show_groups(&before)?;
-            status = show_obstacles(&before);
-        }
-        show_resets(admin, &before).await;
-        if status == ExitCode::SUCCESS && !before.topics.is_empty() {
-            say(format!("These topics would stop for good: {}", named(before.topics.keys())))?;
-        }
-        say("Nothing was changed.")?;
-        return Ok(status);
+        return dry_run(admin, options, &before).await;
     } else if options.force {
         show_resets(admin, &before).await;
         let topics = selection.requested(&before.topics);
@@ -56,7 +47,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     } else {
         show_leftovers(admin, &before).await;
         show_resets(admin, &before).await;
-        awaited.extend(cut_over(admin, options, Wait::new(timeout)).await?);
+        awaited.extend(cut_over(admin, options, options.timeout).await?);
     }
     let after = wait_until_stopped(admin, &before.name, &awaited, Wait::new(timeout)).await?;
     let hidden: Vec<_> = awaited.iter().filter(|name| !after.topics.contains_key(*name)).collect();
@@ -82,23 +73,29 @@ fn keep_running_topics(selection: &Selection, mirror: &mut MirrorDescription) ->
     !mirror.topics.is_empty() || (selection.topics.is_none() && mirror.state != Some(MirrorState::Stopped))
 }
 
-async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) {
-    if mirror.settings.is_empty() {
-        return tell(
-            "warning: `dohle mirror check` cannot tell what stays behind. It needs DescribeConfigs on the cluster.",
-        );
+/// Fails where the stop would be refused now, and after an error of the check.
+async fn dry_run(admin: &Admin, options: &StopOptions, mirror: &MirrorDescription) -> Ended {
+    show_resets(admin, mirror).await;
+    if options.force {
+        show_possible_loss(mirror)?;
+    } else {
+        let has_error = show_leftovers(admin, mirror).await;
+        cut_over(admin, options, options.timeout.min(DRY_RUN_SECONDS_MAX)).await?;
+        if has_error {
+            return Err(Failure::text("The check has found errors. Nothing was changed."));
+        }
     }
-    advise(admin, &mirror.name, &mirror.settings).await;
+    let topics = if mirror.topics.is_empty() { "none".to_owned() } else { named(mirror.topics.keys()) };
+    preview(format!("These topics would stop for good: {topics}"))
 }
 
-/// Names what a cut-over would wait for in vain, and returns the exit status of a dry run.
-fn show_obstacles(mirror: &MirrorDescription) -> ExitCode {
-    let paused = mirror.topics.iter().filter(|(_, topic)| topic.state == Some(MirrorState::Paused));
-    let paused = paused.map(|(name, _)| format!("{name} is paused."));
-    let failed = mirror.failures().map(|(topic, index, it)| format!("{topic}-{index} has failed. {}", it.message));
-    let obstacles: Vec<String> = mirror.source_problem.iter().cloned().chain(paused).chain(failed).collect();
-    obstacles.iter().for_each(|obstacle| tell(format!("error: No cut-over is possible now: {obstacle}")));
-    if obstacles.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+/// Returns whether the check has found an error.
+async fn show_leftovers(admin: &Admin, mirror: &MirrorDescription) -> bool {
+    if mirror.settings.is_empty() {
+        tell("warning: `dohle mirror check` cannot tell what stays behind. It needs DescribeConfigs on the cluster.");
+        return false;
+    }
+    advise(admin, &mirror.name, &mirror.settings).await
 }
 
 /// Names the topics that get a control record. A partition that does not answer at once must not delay a failover.
@@ -121,8 +118,9 @@ async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
     }
 }
 
-/// Makes attempts until the stop has begun. Returns the topics that the coordinator has named.
-async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Result<Vec<String>, Failure> {
+/// Makes attempts until the stop has begun, or in a dry run could begin. Returns the topics that the coordinator has named.
+async fn cut_over(admin: &Admin, options: &StopOptions, seconds: u32) -> Result<Vec<String>, Failure> {
+    let mut wait = Wait::new(Duration::from_secs(seconds.into()));
     let shortest = ATTEMPT_TIME_MIN + Duration::from_secs(options.quiet_time.into());
     let (mut time, mut result) = (shortest, "Nothing was changed.");
     loop {
@@ -143,8 +141,13 @@ async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Resul
             }
             Ok(Some(CutOver::Obstructed(obstacles))) => obstacles,
             Err(Failure::Client(error)) if error.is_temporary() => {
-                result = "An attempt without an answer may have begun the stop: see `dohle mirror describe`.";
+                if !options.dry_run {
+                    result = "An attempt without an answer may have begun the stop: see `dohle mirror describe`.";
+                }
                 vec![error.message()]
+            }
+            Err(Failure::Client(error)) if options.dry_run && error.code() == Some(ErrorCode::InvalidRequest) => {
+                return Err(Failure::text("The mirror's coordinator runs an earlier release, which has no dry runs."));
             }
             Err(failure) => return Err(failure),
         };
@@ -152,7 +155,7 @@ async fn cut_over(admin: &Admin, options: &StopOptions, mut wait: Wait) -> Resul
         time = (started_at.elapsed() * 2).min(wait.deadline.saturating_duration_since(Instant::now())).max(shortest);
         if !wait.goes_on(&obstacles).await {
             obstacles.iter().for_each(|obstacle| tell(format!("error: {obstacle}")));
-            return Err(Failure::text(format!("No cut-over was possible within {} s. {result}", options.timeout)));
+            return Err(Failure::text(format!("No cut-over was possible within {seconds} s. {result}")));
         }
     }
 }
@@ -170,6 +173,7 @@ async fn attempt(admin: &Admin, options: &StopOptions, time: Duration) -> Result
         timeout: time,
         kept_groups: options.keep_offsets.as_deref().unwrap_or_default(),
         copied_groups: options.copy_offsets.as_deref().unwrap_or_default(),
+        is_dry_run: options.dry_run,
     };
     Ok(Some(admin.cut_over_mirror(&mirror, cut_over).await?))
 }
@@ -213,7 +217,7 @@ fn unfinished(mirror: &MirrorDescription) -> Vec<String> {
 }
 
 fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
-    say("Stopping without the source. The last known lag is missing, and so are records from after the last contact.")?;
+    say("Stopping without the source. The records in the lag are missing, and so are all after the last contact.")?;
     let rows = mirror.topics.iter().map(|(name, topic)| {
         let lag = topic.partitions.values().try_fold(0_i64, |sum, it| Some(sum.saturating_add(it.last_known_lag()?)));
         [name.clone(), or_unknown(lag.map(|lag| format!("at least {lag}"))), ago(topic.lag().contact_age)]
@@ -224,7 +228,9 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
     }
     say(format!("Offsets last copied: {}. Groups repeat what they have read since.", ago(mirror.offsets_age)))?;
     say("Groups that have read further in this cluster keep that progress, even if it was a trial.")?;
-    show_groups(mirror)?;
+    for remark in mirror.remarks.iter().filter(|remark| remark.group.is_some()) {
+        say(format!("warning: {}", remark.message))?;
+    }
     let is_left_out = |topic: &MirroredTopic| {
         topic.state == Some(MirrorState::Paused) || topic.partitions.values().any(|it| it.failure.is_some())
     };
@@ -234,12 +240,6 @@ fn show_possible_loss(mirror: &MirrorDescription) -> io::Result<()> {
         )?;
     }
     say(format!("Topics last copied: {}. Newer topics and partitions are missing.", ago(mirror.metadata_age)))
-}
-
-/// Names the groups that have not taken their last offsets.
-fn show_groups(mirror: &MirrorDescription) -> io::Result<()> {
-    let mut remarks = mirror.remarks.iter().filter(|remark| remark.group.is_some());
-    remarks.try_for_each(|remark| say(format!("warning: {}", remark.message)))
 }
 
 fn show_aborted(before: &MirrorDescription, after: &MirrorDescription) -> io::Result<()> {

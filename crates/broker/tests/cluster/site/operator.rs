@@ -184,7 +184,8 @@ impl Site<'_> {
     }
 
     pub(crate) async fn try_to_cut_over_with(&self, choices: CutOverMirrorRequest) -> Answer<CutOverMirrorResponse> {
-        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), timeout_ms: 15_000, ..choices };
+        let timeout_ms = if choices.timeout_ms == 0 { 15_000 } else { choices.timeout_ms };
+        let request = CutOverMirrorRequest { name: MIRROR.to_owned(), timeout_ms, ..choices };
         let response = self.call(self.mirror_coordinator().await, 0, &request).await;
         tracing::info!(site = self.index, ?response, "cut-over");
         response
