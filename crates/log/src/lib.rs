@@ -75,8 +75,8 @@ pub use old_messages::{OLD_MESSAGES_REMEDY, first_old_segment};
 pub use open_files::OpenFiles;
 pub use open_options::OpenOptions;
 pub use partition_log::PartitionLog;
-pub use placeholders::is_for_skipped_offsets;
 pub use partition_metadata::{PartitionMetadata, PartitionOrigin};
+pub use placeholders::is_for_skipped_offsets;
 pub use producer_budget::{IdleProducers, ProducerBudget};
 pub use producer_state::{ProducerState, ProducerStateError};
 pub use remote::{

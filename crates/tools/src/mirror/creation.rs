@@ -131,10 +131,7 @@ async fn change_version(admin: &Admin, level: i16, execution: Execution) -> Resu
     }
     let levels = [(DOHLE_VERSION.to_owned(), level)];
     only(admin.update_features(&levels, UpgradeType::Upgrade, execution).await).map_err(|error| {
-        Failure::text(plain(format!(
-            "This needs {DOHLE_VERSION} {level}, which was refused: {}",
-            error.message()
-        )))
+        Failure::text(plain(format!("This needs {DOHLE_VERSION} {level}, which was refused: {}", error.message())))
     })?;
     Ok(true)
 }
