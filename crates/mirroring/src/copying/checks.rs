@@ -51,7 +51,12 @@ impl Failure {
         }
         let next = header.and_then(|header| BatchHeader::decode(bytes.get(header.size_bytes()..)?).ok());
         let next = next.map(|next| Offset(next.base_offset)).filter(|next| *next > end && *next <= source_end);
-        let count = header.map_or(1, |header| i64::from(header.last_offset_delta.max(0)) + 1);
+        // Either count may be the damage, so the higher one applies only once the source returns the batch again.
+        let count = header.map_or(1, |header| match i64::from(header.last_offset_delta.max(0)) + 1 {
+            span if (0..end.0).contains(&header.base_offset) => header.base_offset + span - end.0,
+            span => span.min(header.record_count.into()),
+        });
+        let count = count.max(1);
         let recovery_offset = next.unwrap_or(end.plus(count).min(source_end.max(end.plus(1))));
         let message = format!("The source has a damaged batch at the offsets {end} to {}.", recovery_offset.0 - 1);
         Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }

@@ -73,3 +73,12 @@ fn batches_are_taken_up_to_the_first_that_does_not_fit() {
         assert_eq!(inspect_batches(&records, Offset(5), Offset(1 << 40), LeaderEpoch(100)), (first.len(), expected));
     }
 }
+
+#[test]
+fn damaged_count_of_offsets_does_not_skip_the_next_records() {
+    const LAST_OFFSET_DELTA_AT: usize = 23;
+    let mut damaged = batch(10, 1, "a");
+    damaged[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&257_i32.to_be_bytes());
+    let continues_at = |end| Failure::damaged(Offset(end), &damaged, Offset(1000)).recovery_offset;
+    assert_eq!([continues_at(10), continues_at(12)], [Offset(12), Offset(268)]);
+}

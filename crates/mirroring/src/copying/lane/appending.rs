@@ -76,7 +76,8 @@ impl LanePartition {
             self.fetch_size.on_records(sent_at);
         }
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
-        let is_corrupt = self.errors > 0 && begins_with_corrupt_batch(&records);
+        let overlaps = batch_headers(&records).next().is_some_and(|first| first.base_offset < cursor.end.0);
+        let is_corrupt = (self.errors > 0 || overlaps) && begins_with_corrupt_batch(&records);
         let inspect = || inspect_batches(&records, cursor.end, source_end, topic.base_epoch);
         match if is_corrupt { (0, Some(BatchObstacle::Malformed)) } else { inspect() } {
             (0, None) => {}
@@ -101,7 +102,7 @@ impl LanePartition {
                 let batches = records.slice(..size_bytes);
                 if led.partition.reader().log_start_offset() == cursor.end {
                     led.progress.lock().empty_at = Some(sent_at);
-                } else if batch_headers(&batches).next().is_some_and(|first| first.base_offset < cursor.end.0) {
+                } else if overlaps {
                     return Err(CopyError::Failed(Failure::replaced(cursor.end)));
                 } else if has_gap(&batches, cursor.end) && led.may_have_missed_deletes(shared, topic) {
                     return Err(CopyError::Failed(Failure::compacted(cursor.end)));
