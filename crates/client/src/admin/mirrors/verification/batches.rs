@@ -58,6 +58,13 @@ pub(super) fn compare(
     Ok(agreement)
 }
 
+/// The first offsets for which only the mirror has a placeholder.
+pub(super) fn first_skipped([originals, copies]: [&[FetchedBatch]; 2]) -> Option<Range<i64>> {
+    let is_own =
+        |copy: &&FetchedBatch| copy.header.is_placeholder() && originals.iter().all(|it| it.bytes != copy.bytes);
+    copies.iter().find(is_own).map(|it| it.header.base_offset..it.header.last_offset().saturating_add(1))
+}
+
 fn compare_records(original: &FetchedBatch, copy: &FetchedBatch) -> Result<(), Mismatch> {
     let identity = |FetchedBatch { header: it, .. }: &FetchedBatch| {
         (it.base_offset, it.last_offset_delta, it.partition_leader_epoch, it.producer_id, it.is_control())
@@ -87,6 +94,7 @@ mod tests {
     use bytes::Bytes;
     use dohle_protocol::compression::Compression;
     use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
+    use dohle_protocol::transactions::encode_placeholder;
 
     use super::*;
 
@@ -110,6 +118,14 @@ mod tests {
         assert_eq!(compare([&[], &log], &(3..4), false), Err(Mismatch::Missing { side: "the mirror", offset: 3 }));
         let agreement = compare(sides, &(0..4), true).unwrap();
         assert_eq!((agreement.compacted_batches, agreement.last_compacted), (2, Some(3)));
+    }
+
+    #[test]
+    fn placeholder_counts_as_skipped_unless_the_source_has_it() {
+        let bytes = encode_placeholder(2, -1);
+        let copy = [FetchedBatch { header: BatchHeader::decode(&bytes).unwrap(), bytes, outcome: None }, batch(2, "c")];
+        assert_eq!(first_skipped([&[batch(0, "ab"), batch(2, "c")], &copy]), Some(0..2));
+        assert_eq!(first_skipped([&copy, &copy]), None);
     }
 
     #[test]

@@ -169,7 +169,16 @@ impl Verification<'_> {
         original: &Stretch,
         copy: &Stretch,
     ) -> Result<(), ClientError> {
-        let range = cursor.next..original.end.min(copy.end).min(cursor.range.end);
+        let mut range = cursor.next..original.end.min(copy.end).min(cursor.range.end);
+        if let Some(skipped) = batches::first_skipped([&original.batches, &copy.batches]) {
+            if skipped.contains(&cursor.next) {
+                let text = format!("A recovery has skipped the offsets {} to {}.", skipped.start, skipped.end - 1);
+                self.observe(Note, &cursor.name(), text);
+                cursor.next = skipped.end.min(cursor.range.end);
+                return Ok(());
+            }
+            range.end = range.end.min(skipped.start);
+        }
         if range.is_empty() {
             return Err(stalled());
         }

@@ -92,14 +92,25 @@ impl Verification<'_> {
     /// The partitions of the source that the mirror has, or should have.
     pub(super) async fn source_partitions(&self) -> Result<BTreeSet<PartitionName>, ClientError> {
         let (scope, mut partitions) = (&self.scope, BTreeSet::new());
+        let mut left_out = self.returning_topics().await?;
+        left_out.extend(scope.mirror.moved_topics.iter().cloned());
         for (name, topic) in self.source.list_topics().await? {
-            let is_expected =
-                !topic.is_internal && scope.config.includes_topic(&name) && !scope.mirror.moved_topics.contains(&name);
+            let is_expected = !topic.is_internal && scope.config.includes_topic(&name) && !left_out.contains(&name);
             if (scope.includes_topic)(&name) && (is_expected || scope.mirror.topics.contains_key(&name)) {
                 partitions.extend(topic.partitions.iter().map(|it| (name.clone(), it.index)));
             }
         }
         Ok(partitions)
+    }
+
+    /// The topics that the source mirrors from the destination. Kafka has none, and another user may not see them.
+    async fn returning_topics(&self) -> Result<BTreeSet<String>, ClientError> {
+        let Ok(mirrors) = self.source.describe_mirrors(None).await else { return Ok(BTreeSet::new()) };
+        let id = self.destination.cluster().operation("describeCluster").metadata(Some(&[])).await?.cluster_id;
+        let returns =
+            |it: &MirroredTopic| Some(&it.source_cluster_id) == id.as_ref() && it.state != Some(MirrorState::Stopped);
+        let topics = mirrors.by_name.into_values().flat_map(|mirror| mirror.topics);
+        Ok(topics.filter(|(_, topic)| returns(topic)).map(|(name, _)| name).collect())
     }
 
     /// Returns the mirror as it is after the wait.
