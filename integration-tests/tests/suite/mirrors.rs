@@ -9,6 +9,7 @@ mod other_products;
 mod readers;
 mod secrets;
 mod source;
+mod stranded;
 
 use std::fmt::Debug;
 
@@ -44,6 +45,7 @@ pub(crate) fn trials(suite: &Suite) -> Vec<Trial> {
     };
     trials.extend([
         trial("secrets", secrets::run),
+        trial("reversal_names_records_beyond_the_high_watermark", stranded::run),
         trial("settings_of_other_products_are_translated_or_named", other_products::settings_are_translated_or_named),
         trial("apis_that_other_products_lack_are_named", other_products::missing_apis_are_named),
     ]);

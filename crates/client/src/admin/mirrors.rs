@@ -12,7 +12,9 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::alter_mirror_request::{AlteredConfig, AlteredTopic};
 use dohle_protocol::messages::check_mirror_request::CheckedConfig;
 pub use dohle_protocol::messages::check_mirror_response::{ReversiblePartition, ReversibleTopic};
-use dohle_protocol::messages::{AlterMirrorRequest, CheckMirrorRequest, CutOverMirrorRequest, DescribeMirrorsRequest};
+use dohle_protocol::messages::{
+    AlterMirrorRequest, CheckMirrorRequest, CutOverMirrorRequest, DescribeMirrorsRequest, ListOffsetsRequest,
+};
 pub use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation, MirrorSeverity, MirrorState};
 
 pub use self::description::{
@@ -21,13 +23,19 @@ pub use self::description::{
 pub use self::verification::{
     Observation, ObservationKind, Verification, VerificationProgress, VerificationScope, VerificationStep,
 };
+use super::offsets::require_all;
 use super::own_apis::time_in;
 use super::{Admin, Offsets, Results};
 use crate::cluster::Route;
 use crate::errors::ClientError;
+use crate::fetcher::PartitionName;
+use crate::leaders::ask_leaders;
+use crate::offsets;
 
 /// How long the response to an attempt at a cut-over may take once its time is over.
 const RESPONSE_TIME: Duration = Duration::from_secs(10);
+/// With this id, ListOffsets also counts the records that are not committed.
+const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// The settings of a mirror. Secrets are references, which only the brokers resolve.
 pub type MirrorSettings = BTreeMap<String, String>;
@@ -187,6 +195,17 @@ impl Admin {
         let topic = |(name, partitions)| AlteredTopic { name, partitions, ..AlteredTopic::default() };
         let topics = topics.map(|topics| topics.clone().into_iter().map(topic).collect());
         self.alter_mirror(&AlterMirrorRequest { topics, ..request(name, operation) }).await
+    }
+
+    /// The log end offsets of these partitions, which lie beyond the high watermarks while replicas are missing.
+    pub async fn list_log_ends(&self, partitions: &BTreeSet<PartitionName>) -> Result<Offsets, ClientError> {
+        let cluster = self.cluster.operation("listOffsets");
+        let timeout_ms = cluster.remaining_ms();
+        let request = |led: &[PartitionName]| ListOffsetsRequest {
+            replica_id: DEBUGGING_REPLICA_ID,
+            ..offsets::request(led, offsets::LATEST, timeout_ms)
+        };
+        require_all(&ask_leaders(&cluster, partitions, request, offsets::outcomes).await?, partitions)
     }
 
     /// Recovers failed partitions. The controller refuses a topic in which one would continue at another offset.

@@ -16,11 +16,10 @@ pub(super) const UNCONFIRMED: &str =
     "Nothing was changed. Save the records that you need, and add --yes to give them up.";
 pub(super) const DRY_RUN: &str = "Nothing was changed, because of --dry-run.";
 pub(super) const FURTHER_GAPS: &str = "Until it has caught up, a partition that skips offsets or is copied anew also skips \
-    whatever the source deletes before it is copied. Its leader logs these offsets.";
+    whatever the source deletes before it is copied. Its leader logs these offsets. Deleted records come back only if \
+    the source still has them.";
 pub(super) const PARTIAL_TRANSACTIONS: &str = "Readers can see only a part of a transaction that has records before or \
     among the skipped offsets, even with read_committed.";
-pub(super) const UNCOMMITTED: &str = "A partition that gives up its last records also loses those beyond its high \
-    watermark, which producers with acks=1 may have written. The offsets above do not include them.";
 
 pub(super) async fn recover(admin: &Admin, options: &RecoverOptions) -> Ended {
     let mirror = options.selection.describe(admin).await?;
@@ -60,7 +59,7 @@ fn is_recoverable(mirror: &MirrorDescription, topic: &str, index: i32, failure: 
 async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -> Result<Offsets, Failure> {
     let partitions: BTreeSet<_> = failures.iter().map(|(topic, index, _)| ((*topic).to_owned(), *index)).collect();
     let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
-    let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
+    let ends = admin.list_log_ends(&partitions).await?;
     let (mut rows, mut offsets, mut cuts) = (Vec::new(), Offsets::new(), Offsets::new());
     let mut may_skip_more = false;
     for (topic, index, failure) in failures {
@@ -88,9 +87,6 @@ async fn show_plan(admin: &Admin, failures: &[(&str, i32, &PartitionFailure)]) -
     }
     if failures.iter().any(|(.., failure)| failure.keeps_records) {
         say(PARTIAL_TRANSACTIONS)?;
-    }
-    if failures.iter().any(|(.., failure)| failure.cause == Some(MirrorFailureCause::Diverged)) {
-        say(UNCOMMITTED)?;
     }
     show_moved_groups(admin, &cuts).await?;
     Ok(offsets)

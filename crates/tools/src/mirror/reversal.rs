@@ -21,7 +21,7 @@ use dohle_protocol::mirrors::UNKNOWN_OFFSET;
 use super::creation::{pass_check, raise_version};
 use super::description::show_table;
 use super::options::ReverseOptions;
-use super::recovery::{DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCOMMITTED, UNCONFIRMED, show_moved_groups, span};
+use super::recovery::{DRY_RUN, FURTHER_GAPS, PARTIAL_TRANSACTIONS, UNCONFIRMED, show_moved_groups, span};
 use super::{Wait, find, named, report, require, say, settings, tell};
 use crate::tool::{Ended, Failure};
 
@@ -78,7 +78,7 @@ impl PartitionPlan {
     }
 
     /// Whether the recovery from a failure removes no more than was announced, from a log that ends at `end`.
-    fn covers(&self, failure: &PartitionFailure, end: Option<i64>) -> bool {
+    fn covers(&self, failure: &PartitionFailure, end: i64) -> bool {
         let is_covered = match (failure.cause, &self.change) {
             (Some(MirrorFailureCause::Diverged), Change::Truncation { cut, .. }) => {
                 failure.recovery_offset >= Some(*cut) || self.is_compacted
@@ -88,7 +88,7 @@ impl PartitionPlan {
             (Some(MirrorFailureCause::Overtaken), Change::Gap(_)) => failure.keeps_records || self.is_compacted,
             _ => false,
         };
-        is_covered && end.is_some_and(|end| end <= self.offsets.end)
+        is_covered && end <= self.offsets.end
     }
 
     /// The offset to which groups move back.
@@ -192,7 +192,7 @@ async fn make_plan(admin: &Admin, topics: &[ReversibleTopic], follows_retention:
     let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let partitions = admin.list_replicas(&names).await?.into_keys().collect();
     let starts = admin.list_all_offsets(&partitions, OffsetSpec::Earliest).await?;
-    let ends = admin.list_all_offsets(&partitions, OffsetSpec::Latest).await?;
+    let ends = admin.list_log_ends(&partitions).await?;
     let mut plan = Plan::new();
     for (topic, other) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |other| (topic, other))) {
         let partition = (topic.name.clone(), other.partition_index);
@@ -233,9 +233,6 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
     rows.sort();
     let mut has_loss = !rows.is_empty();
     show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
-    if plan.values().any(|it| it.cut().is_some()) {
-        say(UNCOMMITTED)?;
-    }
     if plan.values().any(|it| matches!(it.change, Change::Gap(_))) {
         say(FURTHER_GAPS)?;
         say(PARTIAL_TRANSACTIONS)?;
@@ -271,20 +268,28 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
 async fn carry_out(admin: &Admin, name: &str, mut open: Plan) -> Result<(), Failure> {
     let (mut wait, mut exceeding) = (Wait::new(COMPARISON_MAX), Vec::new());
     loop {
-        let (mirror, mut offsets) = (require(admin, name).await?, Offsets::new());
+        let (mirror, mut failed) = (require(admin, name).await?, BTreeMap::new());
         open.retain(|key @ (topic, index), plan| {
             let described = mirror.topics.get(topic).filter(|it| it.follows_source() && it.is_settled);
             match described.and_then(|topic| topic.partitions.get(index)) {
-                Some(MirroredPartition { failure: Some(failure), mirrored_end: end @ Some(_), .. }) => {
-                    match failure.recovery_offset.filter(|_| plan.covers(failure, *end)) {
-                        Some(offset) => drop(offsets.insert(key.clone(), offset)),
-                        None => exceeding.push(format!("{topic}-{index}")),
-                    }
+                Some(MirroredPartition { failure: Some(failure), mirrored_end: Some(_), .. }) => {
+                    failed.insert(key.clone(), (plan.clone(), failure));
                     false
                 }
                 partition => partition.is_none_or(|it| it.contact_age.is_none()),
             }
         });
+        let mut offsets = Offsets::new();
+        if !failed.is_empty() {
+            // Producers may have written between the plan and the reversal.
+            for (key, end) in admin.list_log_ends(&failed.keys().cloned().collect()).await? {
+                let (plan, failure) = &failed[&key];
+                match failure.recovery_offset.filter(|_| plan.covers(failure, end)) {
+                    Some(offset) => drop(offsets.insert(key, offset)),
+                    None => exceeding.push(format!("{}-{}", key.0, key.1)),
+                }
+            }
+        }
         if !offsets.is_empty() {
             for (topic, error) in admin
                 .recover_mirror(name, &offsets)
@@ -343,7 +348,7 @@ mod tests {
             message: String::new(),
         };
         let plan = plan(0..10, 0, 8);
-        assert!(plan.covers(&diverged(8), Some(10)));
-        assert!(!plan.covers(&diverged(7), Some(10)) && !plan.covers(&diverged(8), Some(11)));
+        assert!(plan.covers(&diverged(8), 10));
+        assert!(!plan.covers(&diverged(7), 10) && !plan.covers(&diverged(8), 11));
     }
 }
