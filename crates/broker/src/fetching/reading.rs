@@ -17,7 +17,7 @@ use dohle_replication::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use crate::fetching::sessions::{FetchContext, FetchTarget, FetchTopicKey, ReadSummary, SessionResponse};
+use crate::fetching::sessions::{FetchContext, FetchTarget, FetchTopicKey, ReadSummary};
 use crate::fetching::watch::PartitionWatch;
 
 /// The limits of a whole request.
@@ -206,7 +206,7 @@ impl FetchOperation {
             self.add_marked(&mut watch);
             // Checked again after registering, because earlier changes do not wake this request.
             if self.has_moved() || self.is_downloading() {
-                self.read(None);
+                self.read_where(None, |operation, partition, index| !operation.is_still_at_end(partition, index));
             }
             if self.is_ready() || self.has_unread() {
                 return;
@@ -218,6 +218,16 @@ impl FetchOperation {
                 () = sleep_until(self.limits.deadline) => return,
             }
         }
+    }
+
+    /// Whether the client had all records of the target at `index` when it was read.
+    fn was_at_end(&self, index: usize) -> bool {
+        self.snapshots[index].is_some_and(|snapshot| snapshot.end.0 == self.context.targets[index].position.offset)
+    }
+
+    /// Whether another read of the target at `index` would find nothing again.
+    fn is_still_at_end(&self, partition: &Partition, index: usize) -> bool {
+        self.was_at_end(index) && self.snapshots[index] == Some(self.snapshot(partition))
     }
 
     /// Reads only the partitions that have records, and returns whether these suffice for a response. A consumer
@@ -251,11 +261,9 @@ impl FetchOperation {
     }
 
     /// Lets the session's next requests pass over the partitions in which its client has everything.
-    pub(crate) fn note_idle(&self, response: &SessionResponse) {
-        let candidates = self.partitions.iter().enumerate().filter_map(|(index, partition)| {
-            let is_at_end = self.snapshots[index]?.end.0 == self.context.targets[index].position.offset;
-            partition.as_ref().filter(|_| is_at_end && !response.included(index)).map(|partition| (index, partition))
-        });
+    pub(crate) fn note_idle(&self) {
+        let at_end = self.partitions.iter().enumerate().filter(|(index, _)| self.was_at_end(*index));
+        let candidates = at_end.filter_map(|(index, partition)| Some((index, partition.as_ref()?)));
         self.context.note_idle(candidates, |partition, target| {
             let end = self.end(partition);
             // Whether a follower can serve the consumer changes without a mark.

@@ -2,7 +2,7 @@
 //! responses omit partitions without news.
 //!
 //! [`FetchSessions::begin`] returns the partitions to visit for a request, and [`FetchSessions::finish`] those to
-//! include in its response. A partition without news becomes idle, and is not visited until it is marked or named.
+//! include in its response. A partition without news becomes idle, and is not visited until it is marked or moved.
 
 mod session;
 
@@ -168,7 +168,7 @@ impl FetchContext {
         partitions
     }
 
-    /// Makes partitions idle after the response. `candidates` are those that it has left out, with the indexes of their
+    /// Makes partitions idle after the response. `candidates` are those without records, with the indexes of their
     /// targets. `visit` returns the state of a partition now, or `None` if it has to be visited by every request.
     pub(crate) fn note_idle<'a>(
         &self,
@@ -215,7 +215,7 @@ pub(crate) struct SessionResponse {
 }
 
 impl SessionResponse {
-    pub(crate) fn included(&self, index: usize) -> bool {
+    fn included(&self, index: usize) -> bool {
         self.included.as_ref().is_none_or(|included| included[index])
     }
 

@@ -368,7 +368,7 @@ impl PendingResponse {
         let random_id = || 1 + i32::try_from(environment.randomness.below(i32::MAX as u64 - 1)).unwrap_or(0);
         let answer =
             self.broker.fetch_sessions.finish(&operation.context, &found, environment.clock.now_ms(), random_id);
-        operation.note_idle(&answer);
+        operation.note_idle();
 
         let targets: Vec<&FetchTarget> = answer.filter(&operation.context.targets).collect();
         let mut results = answer.filter(&operation.results);

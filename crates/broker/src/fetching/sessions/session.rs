@@ -29,6 +29,9 @@ impl CachedPartition {
     fn remember(&mut self, found: &ReadSummary) {
         self.high_watermark = if found.is_irregular { -1 } else { found.high_watermark };
         self.log_start_offset = found.log_start_offset;
+        // A follower confirms this high watermark in its next request, which is then no reason to visit the partition.
+        let position = &mut self.target.position;
+        position.high_watermark = position.high_watermark.max(self.high_watermark);
     }
 }
 
@@ -117,7 +120,9 @@ impl FetchSession {
     fn put(&mut self, target: FetchTarget) -> u64 {
         let key = (target.topic.clone(), target.partition);
         if let Some(place) = self.places.get(&key).copied() {
-            if let Some(cached) = self.partitions.get_mut(&place) {
+            if let Some(cached) = self.partitions.get_mut(&place)
+                && cached.target.position != target.position
+            {
                 cached.target.position = target.position;
                 if let Some(key) = cached.idle_as.take() {
                     self.idle.remove(key);
