@@ -63,7 +63,24 @@ impl Round<'_> {
                 }
             }
         }
-        self.differences(wanted, |copy| copy.group().is_some_and(|group| known.contains(group)))
+        let was_read = |copy: &MirrorCopy| copy.group().is_some_and(|group| known.contains(group));
+        let kept = self.settings_of_moved_groups(|copy| was_read(copy) && !wanted.contains_key(copy));
+        self.differences(wanted, |copy| was_read(copy) && !kept.contains(copy))
+    }
+
+    /// The copied settings that stay although they are gone at the source. Once a topic has stopped, any group may have
+    /// moved here, and needs its settings when the source is tidied up.
+    fn settings_of_moved_groups(&mut self, is_gone: impl Fn(&MirrorCopy) -> bool) -> BTreeSet<MirrorCopy> {
+        let (image, name) = (self.target.image, self.target.name);
+        let has_stopped = image.mirrors().topics_of(name).any(|(_, topic)| !topic.state.follows_source());
+        let kept: BTreeSet<_> =
+            self.copies().filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some()).collect();
+        for copy in &kept {
+            let message = format!("The {copy} stays until you remove it here, because the group may have moved.");
+            let group = copy.group().map(str::to_owned);
+            self.findings.insert(Finding { severity: Warning, topic: None, group, message });
+        }
+        kept
     }
 
     /// `was_read` tells whether `wanted` would have an earlier copy if the source still had it.

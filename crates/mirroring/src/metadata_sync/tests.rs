@@ -623,6 +623,19 @@ fn mirror_changes_only_its_own_quotas_and_settings_of_groups() {
 }
 
 #[test]
+fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
+    let (cluster, mut source) = (Cluster::new(&[]), source(&["a", "b"], &[]));
+    let setting = ("share.isolation.level".to_owned(), "read_committed".to_owned());
+    source.groups = GroupConfigs::from([("g".to_owned(), Ok(vec![setting]))]);
+    cluster.settle(&source);
+    let topics = Some(vec![AlteredTopic { name: "a".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    source.groups = GroupConfigs::from([("g".to_owned(), Ok(Vec::new()))]);
+    assert!(cluster.settle(&source).contains("stays until you remove it"));
+    assert_eq!(cluster.image().group_overrides("g").len(), 1);
+}
+
+#[test]
 fn findings_are_bounded_and_keep_the_worst() {
     let mut findings = Findings::default();
     (0..300).for_each(|number| findings.add(MirrorSeverity::Warning, number.to_string()));
