@@ -70,11 +70,14 @@ impl GroupCoordinator {
             Box::pin(self.prepare_join(partition, &request, persister)).await?;
         }
         let heartbeat = Box::new(Heartbeat { request, client_id, client_address });
-        let HeartbeatReply { response, initialization } =
+        let HeartbeatReply { response, initialization, check } =
             self.share_request(partition, |responder| ShareRequest::Heartbeat(heartbeat, responder)).await?;
         if let Some(initialization) = initialization {
             // The task goes on by itself.
             drop(self.initialize_subscribed_topics(initialization, persister));
+        }
+        if let Some(check) = check {
+            self.restore_lost_state(check, persister);
         }
         Ok(response)
     }

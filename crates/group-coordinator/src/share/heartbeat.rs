@@ -15,6 +15,7 @@ use dohle_protocol::rebalances::RebalanceReason;
 use super::assignor;
 use super::group::{ShareDraft, ShareGroup};
 use super::initialization::Initialization;
+use super::lost_state::StateCheck;
 use super::manager::{ShareGroupManager, ShareResponder};
 use super::records::{CurrentAssignment, Member, ShareRecord};
 use super::state_lock::Attempt;
@@ -41,6 +42,8 @@ pub(crate) struct HeartbeatReply {
     pub(crate) response: ShareGroupHeartbeatResponse,
     /// The response does not wait for this.
     pub(crate) initialization: Option<Initialization>,
+    /// Nor for this.
+    pub(crate) check: Option<StateCheck>,
 }
 
 impl HeartbeatReply {
@@ -51,7 +54,7 @@ impl HeartbeatReply {
             heartbeat_interval_ms: interval_ms(interval),
             ..Default::default()
         };
-        Self { response, initialization: None }
+        Self { response, initialization: None, check: None }
     }
 }
 
@@ -94,9 +97,10 @@ impl ShareGroupManager {
         }
     }
 
-    /// Starts the sessions of all members of a group that was loaded.
+    /// Starts the sessions of all members of a group that was loaded, and notes that its state must be checked.
     pub(crate) fn restart_all_sessions(&mut self, groups: &Groups, context: &mut Context<'_>, group_id: &str) {
         let mut draft = self.sessions.draft(groups, context, group_id);
+        self.unchecked.insert(Arc::clone(&draft.group.id));
         for id in draft.group.members.clone().keys() {
             draft.restart_session(id, context.effects);
         }
@@ -158,7 +162,7 @@ impl ShareGroupManager {
         }
 
         let offsets = draft.group.uninitialized_partitions(draft.group.subscribed_topics().names(), context.cluster);
-        let is_settled = offsets.is_empty() && !draft.group.needs_target();
+        let is_settled = offsets.is_empty() && !draft.group.needs_target() && !self.unchecked.contains(&draft.group.id);
         if !offsets.is_empty()
             && !awaits_retry
             && draft.group.admit_initialization(&offsets, &mut context.effects.memory)
@@ -172,7 +176,9 @@ impl ShareGroupManager {
         let (_, sessions) = draft.group_and_sessions();
         let settled = is_settled.then_some((reply.response.member_epoch, sessions.revision));
         sessions.of(&id, context.now.instant).settled = settled;
+        let group = ShareGroup::clone(&draft.group);
         draft.submit(context.effects);
+        reply.check = self.start_check(&group, context.cluster);
         Ok(reply)
     }
 }
