@@ -162,6 +162,10 @@ simulate-mirroring: setup ## The same as simulate, with cheaper scenarios that a
 simulate-damage: setup ## The same as simulate, with cheaper scenarios that all damage replicas
 	$(SIMULATE) chaos::simulate_damage
 
+.PHONY: simulate-power-cuts
+simulate-power-cuts: setup ## The same as simulate, with power cuts of all nodes, whose brokers sync each write in every third seed
+	$(SIMULATE) chaos::simulate_power_cuts
+
 .PHONY: schema-judges
 schema-judges: setup ## Compare our Avro with Confluent's classes, and our Protobuf with protoc (needs Java, Maven and Python)
 	cargo test --locked --workspace --test avro_judge --test protobuf_judge -- --ignored

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use dohle_protocol::ErrorCode;
 use tokio::join;
 
-use crate::finding::Role;
 use crate::model::{Origin, Policy, Reason};
 use crate::site::records::{Content, Entry, Log};
 use crate::site::{Answer, Partition, Site, until};
@@ -171,13 +170,7 @@ impl<'a> Application<'a> {
         };
         let offset = site.send_in_transaction(producer, OUTPUT, &records).await?;
         self.note(OUTPUT, offset, &records, Some(producer));
-        let commit = site.ask(Role::TransactionCoordinator(APPLICATION), async |coordinator| {
-            let commit = site.ask(Role::GroupCoordinator(APPLICATION), async |groups| {
-                producer.commit_offset(coordinator, groups, APPLICATION, INPUT.0, INPUT.1, input.end).await
-            });
-            Ok(commit.await.map_err(ErrorCode::code))
-        });
-        commit.await?;
+        site.commit_in_transaction(producer, APPLICATION, INPUT, input.end).await?;
         site.end_transaction(producer, true).await.map(|()| input.end)
     }
 

@@ -1,8 +1,8 @@
 //! Runs scenarios: random ones from seeds, and those that were kept in `plans/` because they once showed a fault.
 //!
 //! `make simulate SEEDS=500` runs many seeds, `make simulate SEED=17` one, and `make simulate PLAN=file` a scenario in
-//! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering`, `-mirroring` and `-damage`
-//! take the same options, and generate cheaper scenarios for their subjects.
+//! a file. A seed that fails leaves its scenario in a file. `make simulate-tiering`, `-mirroring`, `-damage` and
+//! `-power-cuts` take the same options, and generate cheaper scenarios for their subjects.
 #![expect(clippy::print_stdout, reason = "prints the results of all seeds")]
 #![expect(clippy::disallowed_methods, reason = "the threads and the files are outside the simulations")]
 
@@ -15,7 +15,10 @@ use std::sync::{Mutex, Once};
 use std::time::Duration;
 
 use crate::cases::{Cases, Totals};
-use crate::generator::{damage_scenario, gentle_scenario, mirroring_scenario, scenario, tiering_scenario};
+use crate::generator::{
+    damage_scenario, gentle_scenario, mirroring_scenario, scenario, synced_scenario, tiering_scenario,
+    unsynced_scenario,
+};
 use crate::runs::{Report, run};
 use crate::scenario::Scenario;
 use crate::shrinking::shrink;
@@ -199,6 +202,16 @@ fn damaged_replicas_are_repaired_after_random_faults() {
     run_seeds(0, 4, damage_scenario).assert_reached(&cases);
 }
 
+#[test]
+fn power_cuts_take_nothing_from_brokers_that_sync_each_write() {
+    run_seeds(0, 1, |seed| synced_scenario(seed, 2));
+}
+
+#[test]
+fn power_cuts_lock_no_application_out() {
+    run_seeds(0, 3, |seed| unsynced_scenario(seed, 1)).assert_reached(&["lost epochs"]);
+}
+
 /// The comment of each scenario says what it is for. Most have shown a fault.
 #[test]
 fn cluster_survives_kept_scenarios() {
@@ -254,4 +267,13 @@ fn simulate_mirroring() {
 #[ignore = "run it with `make simulate-damage`"]
 fn simulate_damage() {
     run_as_told(damage_scenario);
+}
+
+#[test]
+#[ignore = "run it with `make simulate-power-cuts`"]
+fn simulate_power_cuts() {
+    run_as_told(|seed| match seed % 3 {
+        0 => synced_scenario(seed, 2 + seed / 3 % 4),
+        _ => unsynced_scenario(seed, 1 + seed / 12 % 4),
+    });
 }

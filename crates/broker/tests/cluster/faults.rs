@@ -1,5 +1,5 @@
-//! Faults that strike a cluster, and operations that an operator carries out meanwhile. Each one ends, and none loses
-//! data for good, so that the cluster can repair itself.
+//! Faults that strike a cluster, and operations that an operator carries out meanwhile. Each one ends, and the cluster
+//! can repair itself. Only power cuts lose data for good.
 
 use std::fmt;
 use std::path::Path;
@@ -30,6 +30,8 @@ const GLIMPSE: Duration = Duration::from_millis(10);
 pub(crate) enum Fault {
     /// The process is killed, and started again at the end.
     Kill(u8),
+    /// The same, and its disk loses some of what was not synced.
+    PowerCut(u8),
     /// The node is stopped cleanly, and started again at the end. A node that is still stopping then is killed.
     Stop(u8),
     /// All nodes are told to stop, and each is started again once it has. Those that are still stopping at the end are
@@ -120,6 +122,7 @@ impl Fault {
     fn targets(&self) -> Vec<Target<'_>> {
         match *self {
             Self::Kill(node)
+            | Self::PowerCut(node)
             | Self::Stop(node)
             | Self::Pause(node)
             | Self::Starve { node, .. }
@@ -161,6 +164,10 @@ impl<'a> Ongoing<'a> {
         match *self.fault {
             Fault::Stop(node) if cluster.is_running(node) => cluster.begin_stop(node),
             Fault::Kill(node) | Fault::Stop(node) => cluster.kill(node),
+            Fault::PowerCut(node) => {
+                cluster.kill(node);
+                cluster.disk(node).power_loss();
+            }
             Fault::RestartAll => cluster.begin_restart_of_all(),
             Fault::Pause(node) => cluster.pause(node),
             Fault::Starve { node, pause_ms } => cluster.starve(node, Some(Duration::from_millis(pause_ms))),
@@ -205,7 +212,7 @@ impl<'a> Ongoing<'a> {
 
     fn end(&mut self, cluster: &mut Cluster) {
         match *self.fault {
-            Fault::Kill(node) | Fault::Stop(node) => {
+            Fault::Kill(node) | Fault::PowerCut(node) | Fault::Stop(node) => {
                 if cluster.is_alive(node) {
                     cluster.kill(node);
                 }
@@ -249,6 +256,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Kill(node) => write!(f, "kill {node}"),
+            Self::PowerCut(node) => write!(f, "power-cut {node}"),
             Self::Stop(node) => write!(f, "stop {node}"),
             Self::RestartAll => write!(f, "restart-all"),
             Self::Pause(node) => write!(f, "pause {node}"),
@@ -284,6 +292,7 @@ impl FromStr for Fault {
         let node = |at: usize| if words.get(at) == Some(&"clients") { Ok(CLIENTS) } else { number(words.get(at)) };
         Ok(match words.first().copied().unwrap_or_default() {
             "kill" => Self::Kill(node(1)?),
+            "power-cut" => Self::PowerCut(node(1)?),
             "stop" => Self::Stop(node(1)?),
             "restart-all" => Self::RestartAll,
             "pause" => Self::Pause(node(1)?),

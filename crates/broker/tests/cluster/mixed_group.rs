@@ -57,12 +57,14 @@ pub(crate) struct MixedGroup {
     leases: Mutex<BTreeMap<i32, Lease>>,
     /// Whether members stay.
     is_calm: AtomicBool,
+    /// Whether power cuts may take members and epochs from the coordinator. The group then only has to go on.
+    may_forget: bool,
 }
 
 impl MixedGroup {
-    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, nodes: u8, network: &Arc<SimulatedNetwork>, may_forget: bool) -> Arc<Self> {
         let finder = Finder::new(seed ^ 0x848, nodes, network);
-        Arc::new(Self { finder, leases: Mutex::default(), is_calm: AtomicBool::new(false) })
+        Arc::new(Self { finder, leases: Mutex::default(), is_calm: AtomicBool::new(false), may_forget })
     }
 
     pub(crate) fn calm_down(&self) {
@@ -194,7 +196,12 @@ impl Member<'_> {
         self.commit(first, self.epoch).await?;
         for (partition, lease) in self.group.leases.lock().iter().filter(|(it, _)| self.held.contains(it)) {
             let is_of_another = lease.member_id != self.id && lease.from < sent && Instant::now() < lease.until;
-            assert!(!is_of_another, "partition {partition} is in the hands of {} and of {}", self.id, lease.member_id);
+            assert!(
+                !is_of_another || self.group.may_forget,
+                "partition {partition} is in the hands of {} and of {}",
+                self.id,
+                lease.member_id
+            );
         }
         Ok(())
     }
@@ -208,7 +215,11 @@ impl Member<'_> {
             self.lost.take().filter(|(it, epoch)| *epoch < self.epoch && !self.held.contains(it))
         {
             let answer = self.commit(partition, epoch).await;
-            assert!(answer.is_err(), "{} has committed partition {partition} with its old epoch {epoch}", self.id);
+            assert!(
+                answer.is_err() || self.group.may_forget,
+                "{} has committed partition {partition} with its old epoch {epoch}",
+                self.id
+            );
         }
         Ok(())
     }

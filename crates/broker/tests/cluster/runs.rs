@@ -55,6 +55,7 @@ const LAST_REQUESTS: Duration = Duration::from_secs(3);
 /// The round trips after EndTxn until all replicas have the markers, including those for a new secured connection.
 const MARKER_ROUND_TRIPS: u32 = 12;
 /// Without the crowd, whose time limits are tight, the machines take longer turns. That is much cheaper.
+/// Scenarios with power cuts do so, too.
 const COARSE_STEP: Duration = Duration::from_millis(10);
 pub(crate) const REPLICAS: usize = 3;
 
@@ -214,7 +215,8 @@ impl Crowd {
         for readers in readers.iter().flat_map(|readers| (0..readers::MEMBERS).map(move |_| readers)) {
             cluster.spawn(Arc::clone(readers).run());
         }
-        let mixed = has(Clients::Mixed).then(|| MixedGroup::new(randomness, nodes, &cluster.network));
+        let mixed =
+            has(Clients::Mixed).then(|| MixedGroup::new(randomness, nodes, &cluster.network, has(Clients::Billing)));
         for mixed in mixed.iter().cycle().take(mixed_group::MEMBERS) {
             cluster.spawn(Arc::clone(mixed).run());
         }
@@ -367,7 +369,7 @@ fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
     if scenario.aged_without.is_none() {
         cluster.set_round_trip(scenario.round_trip);
     }
-    if !scenario.has_crowd() {
+    if !scenario.has_crowd() || scenario.has_power_cuts() {
         cluster.set_step(COARSE_STEP);
     }
     cluster.start(&(1..=nodes).collect::<Vec<_>>());

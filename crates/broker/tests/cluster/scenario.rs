@@ -22,7 +22,7 @@ pub(crate) struct Planned {
     pub(crate) fault: Fault,
 }
 
-/// A kind of clients. All but the last three form the *crowd*, which leaves before the first act.
+/// A kind of clients. All but the last four form the *crowd*, which leaves before the first act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clients {
     /// Producers and consumers of the topic that most others read (`workload.rs`).
@@ -49,10 +49,12 @@ pub(crate) enum Clients {
     Purger,
     /// Moves from one cluster to the next with a mirror (`application.rs`).
     Application,
+    /// Goes on after power cuts that take records (`billing.rs`).
+    Billing,
 }
 
 impl Clients {
-    const ALL: [(Self, &'static str); 12] = [
+    const ALL: [(Self, &'static str); 13] = [
         (Self::Orders, "orders"),
         (Self::Copies, "copies"),
         (Self::Ledger, "ledger"),
@@ -65,6 +67,7 @@ impl Clients {
         (Self::Archive, "archive"),
         (Self::Purger, "purger"),
         (Self::Application, "application"),
+        (Self::Billing, "billing"),
     ];
 }
 
@@ -155,6 +158,10 @@ impl Scenario {
             return Policy::Compact { forgets: !keeps_for_a_day || self.aged_without.is_some() };
         }
         number("retention.bytes").map(Policy::Bytes).or(number("retention.ms").map(Policy::Ms)).unwrap_or_default()
+    }
+
+    pub(crate) fn has_power_cuts(&self) -> bool {
+        self.faults.iter().any(|planned| matches!(planned.fault, Fault::PowerCut(_)))
     }
 
     pub(crate) fn has_crowd(&self) -> bool {

@@ -13,6 +13,7 @@ use tokio::{join, select};
 use crate::acts::{Act, mirror};
 use crate::application::{self, Application, INPUT};
 use crate::archive::{self, ARCHIVE};
+use crate::billing::{self, JOBS, PAYMENTS};
 use crate::cases::Cases;
 use crate::faults::carry_out;
 use crate::history::History;
@@ -160,6 +161,10 @@ impl<'a> Stage<'a> {
         if scenario.clients.contains(&Clients::Application) {
             application::create_topics(main).await;
         }
+        if scenario.clients.contains(&Clients::Billing) {
+            main.create_topic(PAYMENTS, 2, &scenario.topic(PAYMENTS)).await;
+            main.create_topic(JOBS, 1, &scenario.topic(JOBS)).await;
+        }
         if let Some(mirror) = self.standby() {
             mirror.format();
             mirror.set_distance(main);
@@ -192,6 +197,9 @@ impl<'a> Stage<'a> {
         }
         if self.has_application(site) {
             clients.push(application.work().boxed_local());
+        }
+        if self.scenario.clients.contains(&Clients::Billing) {
+            clients.push(billing::work(site, &is_over).boxed_local());
         }
         join!(event.map(|()| is_over.set(true)).boxed_local(), join_all(clients));
     }
@@ -231,6 +239,11 @@ impl<'a> Stage<'a> {
         }
         if self.has_application(home) {
             application::check(home).boxed_local().await;
+        }
+        if self.scenario.clients.contains(&Clients::Billing) {
+            billing::check(home).boxed_local().await;
+        } else if self.scenario.has_power_cuts() {
+            billing::wait_until_all_transactions_end(home).boxed_local().await;
         }
         if let Some(standby) = self.standby() {
             mirror::check(self, standby).boxed_local().await;

@@ -1,6 +1,7 @@
 //! Generates a random [`Scenario`] from a seed.
 
 mod options;
+mod power_cuts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 
+pub(crate) use self::power_cuts::{synced_scenario, unsynced_scenario};
 use crate::faults::Fault;
 use crate::interventions::Intervention;
 use crate::ledger::LEDGER;

@@ -163,6 +163,22 @@ impl Site<'_> {
         self.ask(Role::Leader(to.0, to.1), async |client| by.produce_records(client, to.0, to.1, &records).await).await
     }
 
+    pub(crate) async fn commit_in_transaction(
+        &self,
+        by: &Producer,
+        group: &str,
+        (topic, index): Partition,
+        offset: i64,
+    ) -> Answer<()> {
+        let commit = self.ask(Role::TransactionCoordinator(&by.transactional_id), async |coordinator| {
+            let commit = self.ask(Role::GroupCoordinator(group), async |groups| {
+                by.commit_offset(coordinator, groups, group, topic, index, offset).await
+            });
+            Ok(commit.await.map_err(ErrorCode::code))
+        });
+        commit.await
+    }
+
     pub(crate) async fn end_transaction(&self, producer: &mut Producer, commits: bool) -> Answer<()> {
         let id = producer.transactional_id.clone();
         self.ask(Role::TransactionCoordinator(&id), async |client| producer.end(client, commits).await).await

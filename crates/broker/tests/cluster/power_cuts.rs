@@ -1,0 +1,189 @@
+//! Single stories of power cuts, and of a zombie that must not pass for one. `generator/power_cuts.rs` has random ones.
+
+use std::time::Duration;
+
+use dohle_protocol::ErrorCode;
+
+use crate::billing::{JOBS, end_of, wait_for_new_job};
+use crate::finding::Role;
+use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until};
+use crate::slow_disks::Pace;
+use crate::transactional::{Producer, Versions};
+
+const STATE: Partition = ("__transaction_state", 0);
+const BESIDE_COORDINATOR: Partition = ("payments", 0);
+const ELSEWHERE: Partition = ("payments", 1);
+const OFFSETS: Partition = ("__consumer_offsets", 0);
+
+/// A producer that writes to a single partition. Its transactional id is also the name of its group.
+struct Case {
+    id: String,
+    versions: Versions,
+    partition: Partition,
+}
+
+impl Case {
+    fn all() -> Vec<Self> {
+        let kinds = [("newest", Versions::NEWEST), ("older", Versions::LIBRDKAFKA)].into_iter();
+        let cases = kinds.flat_map(|(kind, versions)| {
+            let case = |partition: Partition| Self { id: format!("{kind} at {partition:?}"), versions, partition };
+            [BESIDE_COORDINATOR, ELSEWHERE, OFFSETS].map(case)
+        });
+        cases.collect()
+    }
+
+    async fn start(&self, site: &Site<'_>) -> Producer {
+        site.transactional_producer(&self.id, self.versions).await
+    }
+
+    /// Writes a number, as a record or as an offset.
+    async fn write(&self, site: &Site<'_>, producer: &mut Producer, number: i64) -> Answer<()> {
+        until(async || {
+            let answer = match self.partition {
+                OFFSETS => site.commit_in_transaction(producer, &self.id, ELSEWHERE, number).await,
+                to => site.send_in_transaction(producer, to, &[&format!("{} {number}", self.id)]).await.map(drop),
+            };
+            match answer {
+                Ok(()) | Err(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced) => Ok(answer),
+                Err(error) => Err(error),
+            }
+        })
+        .await
+    }
+
+    /// Commits a number with a new instance, and returns its producer id.
+    async fn commit(&self, site: &Site<'_>, number: i64) -> i64 {
+        let mut producer = self.start(site).await;
+        assert_eq!(self.write(site, &mut producer, number).await, Ok(()), "{}", self.id);
+        until(async || site.end_transaction(&mut producer, true).await).await;
+        producer.id
+    }
+
+    /// Checks the numbers that consumers get, once no transaction is open in the partition.
+    async fn assert_committed(&self, site: &Site<'_>, numbers: &[i64]) {
+        if self.partition == OFFSETS {
+            return assert_eq!(Some(&site.offset(&self.id, ELSEWHERE).await), numbers.last(), "{}", self.id);
+        }
+        let values = site.read_committed(self.partition, end_of(site, self.partition).await).await;
+        let own = values.iter().filter_map(|value| value.strip_prefix(&self.id)?.trim().parse().ok());
+        assert_eq!(own.collect::<Vec<i64>>(), numbers, "{}", self.id);
+    }
+}
+
+/// Lets each producer commit the number 1, and returns their producer ids.
+async fn prepare(site: &Site<'_>, cases: &[Case]) -> Vec<i64> {
+    site.create_topic(ELSEWHERE.0, 2, &[]).await;
+    let mut ids = Vec::new();
+    for case in cases {
+        ids.push(case.commit(site, 1).await);
+    }
+    ids
+}
+
+/// Restarts all nodes as after a power cut that takes the end of one partition, and nothing else.
+async fn lose_from(site: &Site<'_>, partition: Partition, offset: i64) {
+    for node in site.nodes() {
+        site.kill(node);
+        for _ in site.stored_batches(node, partition).iter().filter(|batch| batch.offsets.start >= offset) {
+            site.lose_last_batch(node, partition);
+        }
+    }
+    site.start_all().await;
+}
+
+async fn place_leaders(site: &Site<'_>) {
+    for partition in [STATE, BESIDE_COORDINATOR] {
+        site.place(partition, &[1, 2, 3]).await;
+    }
+    for partition in [ELSEWHERE, OFFSETS] {
+        site.place(partition, &[2, 3, 1]).await;
+    }
+}
+
+#[test]
+fn producer_gets_a_new_id_after_its_coordinator_has_lost_epochs() {
+    simulate_one(1, THREE, async |site| {
+        let cases = Case::all();
+        let ids = prepare(site, &cases).await;
+        let kept_end = end_of(site, STATE).await;
+        for case in &cases {
+            for number in 2..=4 {
+                case.commit(site, number).await;
+            }
+            case.write(site, &mut case.start(site).await, 5).await.unwrap();
+        }
+        lose_from(site, STATE, kept_end).await;
+        place_leaders(site).await;
+        for (case, id) in cases.iter().zip(ids) {
+            let mut first = case.start(site).await;
+            assert_eq!(first.id, id, "{}: the coordinator still knows the producer", case.id);
+            assert!(case.write(site, &mut first, 6).await.is_err(), "{}: the partition has a later epoch", case.id);
+            assert_ne!(case.commit(site, 7).await, id, "{}", case.id);
+        }
+        for case in &cases {
+            case.assert_committed(site, &[1, 2, 3, 4, 7]).await;
+        }
+    });
+}
+
+#[test]
+fn zombie_does_not_cost_its_successor_the_producer_id() {
+    simulate_one(2, THREE, async |site| {
+        let cases = Case::all();
+        let ids = prepare(site, &cases).await;
+        place_leaders(site).await;
+        for (case, id) in cases.iter().zip(ids) {
+            let mut zombie = case.start(site).await;
+            let mut successor = case.start(site).await;
+            case.write(site, &mut successor, 2).await.unwrap();
+            assert!(case.write(site, &mut zombie, 3).await.is_err(), "{}", case.id);
+            // An older client may have added the partition while it was current, so its batch reaches the leader.
+            if let (topic @ "payments", index) = case.partition {
+                let values = [format!("{} 3", case.id)];
+                let sent =
+                    site.ask(Role::Leader(topic, index), async |it| zombie.produce(it, topic, index, &values).await);
+                assert_eq!(sent.await, Err(ErrorCode::InvalidProducerEpoch), "{}", case.id);
+            }
+            assert_eq!(site.end_transaction(&mut successor, true).await, Ok(()), "{}", case.id);
+            assert_eq!(case.commit(site, 4).await, id, "{}", case.id);
+            case.assert_committed(site, &[1, 2, 4]).await;
+        }
+    });
+}
+
+/// The batch is in the page cache when the process dies, and the next process acknowledges its retry as a duplicate.
+#[test]
+fn batch_that_a_killed_broker_has_not_synced_is_on_disk_before_it_is_acknowledged() {
+    const PARTITION: Partition = BESIDE_COORDINATOR;
+    simulate_one(3, Layout { properties: "log.flush.interval.messages=1\n", ..ONE }, async |site| {
+        site.create_topic(PARTITION.0, 1, &[]).await;
+        let producer_id = site.producer_id().await;
+        site.write(PARTITION, &["first"]).await;
+        // A power cut leaves unsynced writes intact now and then.
+        for sequence in 0..6 {
+            let value = format!("value-{sequence}");
+            let send = async || site.send(PARTITION, Some((producer_id, sequence)), &[&value]).await;
+            site.world().set_pace(1, Pace { sync: Duration::from_secs(60), ..Pace::default() });
+            assert_eq!(send().await, Err(ErrorCode::RequestTimedOut));
+            site.kill(1);
+            site.world().set_pace(1, Pace::default());
+            assert_eq!(site.stored(1, PARTITION, 0).values().last(), Some(&value.as_str()));
+            site.start(1).await;
+            until(send).await;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            assert_eq!(site.read(PARTITION).await.values().last(), Some(&value.as_str()));
+        }
+    });
+}
+
+#[test]
+fn queue_goes_on_after_the_share_coordinator_has_lost_its_state() {
+    simulate_one(4, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        wait_for_new_job(site, "printing").await;
+        lose_from(site, ("__share_group_state", 0), 0).await;
+        wait_for_new_job(site, "printing").await;
+    });
+}
