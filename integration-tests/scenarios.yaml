@@ -1,11 +1,12 @@
 # The scenarios that every client family plays. README.md describes the arguments and output of driver programs.
 # `not_for` names the families that cannot play a scenario. `leaves_out` names those that cannot play all of it, with the
-# missing parts. A test fails if a driver leaves out more or less than is listed here.
+# missing parts. A reason in `not_for` begins with "skipped" if the client has the feature.
+# A test fails if a driver leaves out more or less than is listed here.
 
 - id: hello
   about: Sending a record creates the topic, and a consumer group reads the record.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
 
 - id: produce-callbacks
   about: Callbacks report partition and offset for records with and without keys, uncompressed and with every codec.
@@ -36,7 +37,7 @@
     The broker is killed repeatedly under load. Acknowledged records are in the log in order, and exactly once if the
     producer is idempotent. A consumer group continues after every restart and reads all of them.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
     kafka-go: it has no idempotent producer
   leaves_out:
     librdkafka:
@@ -73,13 +74,13 @@
 - id: consume-automatic
   about: With automatic commits, the next consumer of a group continues where the last one stopped.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
     platformatic-kafka: it automatically commits records that were fetched but not yet processed
 
 - id: consume-manual
   about: Uncommitted records are read again; commits are confirmed synchronously and by callback.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
   leaves_out:
     confluent-kafka:
       metadata-as-given: its binding includes the terminating NUL in the text
@@ -100,14 +101,14 @@
   about: >-
     Two members share a topic. One is killed and later another one leaves; each time, the remaining member takes over.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
 
 - id: group-cooperative
   about: >-
     With the cooperative assignor, members keep their partitions in a rebalance where possible, and the partitions of a
     member that leaves are reassigned immediately.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
     kafka-python-2: its assignors revoke all partitions in each rebalance
     aiokafka: its assignors revoke all partitions in each rebalance
     kafka-go: its members give up all partitions in each rebalance
@@ -117,7 +118,7 @@
 - id: group-static-member
   about: A static member that is killed and restarted gets its partitions back without a rebalance.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
     kafka-go: it does not support static members
     kafkajs: it does not support static members
 
@@ -127,7 +128,7 @@
 - id: admin
   about: Changes by the admin client to topics, configurations, records and groups take effect.
   not_for:
-    kafka-python: its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
+    kafka-python: skipped, because its consumers occasionally hang on a busy machine, also with Apache Kafka (3.0.12)
   leaves_out:
     librdkafka:
       describe-log-dirs: the library does not support it

@@ -36,18 +36,29 @@ final class ClientsSection {
             text.append(String.format(
                 "| `%s`: %s |", scenario.get("id").asText(), scenario.get("about").asText().strip()));
             for (String family : families) {
-                JsonNode not = scenario.path("not_for").path(family);
-                JsonNode less = scenario.path("leaves_out").path(family);
-                text.append(not.isMissingNode() ? less.isMissingNode() ? " yes |" : " partly |" : " no |");
+                text.append(' ').append(mark(scenario, family)).append(" |");
             }
             text.append('\n');
         }
-        text.append("\nThe reasons for `no`, and for `partly` with the missing parts in parentheses:\n\n");
+        text.append("""
+
+            With `yes`, the client passes. With `n/a`, it lacks what the scenario needs, and with `partly` it lacks the parts
+            that are in parentheses below. With `skipped`, it has the feature, but is not tested. These are the reasons:
+
+            """);
         for (String family : families) {
             notes(family, scenarios).forEach((reason, what) ->
                 text.append(String.format("- %s, %s: %s%n", family, String.join(", ", what), reason)));
         }
         return text.append('\n').toString();
+    }
+
+    private static String mark(JsonNode scenario, String family) {
+        JsonNode reason = scenario.path("not_for").path(family);
+        if (!reason.isMissingNode()) {
+            return reason.asText().startsWith("skipped") ? "skipped" : "n/a";
+        }
+        return scenario.path("leaves_out").has(family) ? "partly" : "yes";
     }
 
     /** The scenarios that a family cannot play completely, by reason. */
