@@ -39,7 +39,7 @@ impl PartitionLog {
                 for stored in own.into_iter().rev().take(left) {
                     if (stored.base_sequence, stored.last_sequence()) == (header.base_sequence, header.last_sequence())
                     {
-                        return Ok(Some(stored));
+                        return Ok(self.producers.may_repeat(header, Offset(stored.base_offset)).then_some(stored));
                     }
                     left -= 1;
                 }

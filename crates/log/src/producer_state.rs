@@ -199,7 +199,16 @@ impl ProducerStates {
         let entry = self.in_epoch_of(header).filter(|_| header.base_sequence >= 0)?;
         let (first, last) = (header.base_sequence, header.last_sequence());
         let is_same = |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
-        entry.batches.iter().flatten().find(is_same).copied()
+        entry.batches.iter().flatten().find(is_same).copied().filter(|it| self.may_repeat(header, it.last_offset))
+    }
+
+    /// Whether `header` can be a retry of its producer's batch at `offset`.
+    ///
+    /// No producer awaits an answer for a batch whose transaction has ended. The same sequences then come from a new
+    /// instance, whose coordinator has lost its last epoch in a power cut. To acknowledge them would lose their records.
+    pub(crate) fn may_repeat(&self, header: &BatchHeader, offset: Offset) -> bool {
+        let transaction_start = || self.in_epoch_of(header)?.transaction_start;
+        !header.is_transactional() || transaction_start().is_some_and(|start| start <= offset)
     }
 
     /// The offset of the producer's oldest remembered batch, if `header` is older and may be among its last five.
@@ -513,6 +522,20 @@ mod tests {
     fn marker(producer_id: i64, epoch: i16, offset: i64) -> BatchHeader {
         let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
         BatchHeader { base_offset: offset, ..BatchHeader::decode(&marker.encode(producer_id, epoch, offset)).unwrap() }
+    }
+
+    #[test]
+    fn batch_of_an_ended_transaction_has_no_duplicate() {
+        let mut states = ProducerStates::default();
+        let [first, second] = [0, 1].map(|n| at(i64::from(n) * 10, data(0, n, 1).transactional()));
+        states.update(&first, None);
+        assert!(states.duplicate_of(&first).is_some());
+        states.update(&marker(7, 0, 1), Some(TransactionMarker { is_commit: true, coordinator_epoch: 0 }));
+        assert_eq!(states.duplicate_of(&first), None);
+        states.update(&second, None);
+        assert_eq!(states.duplicate_of(&first), None);
+        assert!(matches!(states.check(&first), Err(ProducerStateError::OutOfOrder { .. })));
+        assert!(states.duplicate_of(&second).is_some());
     }
 
     #[test]
