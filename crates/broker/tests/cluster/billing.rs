@@ -33,7 +33,7 @@ const QUEUES: [(&str, u64); 3] = [("printing", 1), ("mailing", 4000), ("shipping
 const RESTARTS_MAX: usize = 3;
 
 /// Repeats a request for as long as clients would.
-async fn persist<T>(mut request: impl AsyncFnMut() -> Answer<T>) -> Answer<T> {
+pub(crate) async fn persist<T>(mut request: impl AsyncFnMut() -> Answer<T>) -> Answer<T> {
     use ErrorCode::*;
     until(async || match request().await {
         Err(
@@ -187,7 +187,7 @@ async fn restart(site: &Site<'_>, admin: &Admin, (id, versions): (&str, Versions
         site.count("lost epochs of an older client", is_behind && versions.add.is_some());
         let ends = join_all(PARTITIONS.map(|partition| end_of(site, partition))).await;
         match pay(site, &mut producer, &PARTITIONS, id, Some(1)).await {
-            // It has the very epoch of an instance that the coordinator has forgotten, and nothing tells them apart.
+            // It has the epoch of a forgotten instance whose first transaction is open, and nothing tells them apart.
             Ok(offsets) if offsets.iter().zip(ends).any(|(offset, end)| *offset < end) => {
                 site.count("first batches taken for those of a forgotten instance", 1);
                 errors.push(ErrorCode::DuplicateSequenceNumber);
@@ -222,6 +222,16 @@ pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
             Ok(Some(offset)) if offset >= end => Ok(()),
             other => Err(format!("the queue {group} gets no new job: {other:?}")),
         }
+    })
+    .await;
+}
+
+/// Waits until a new member of a share group has accepted the last job, which has `offset`.
+pub(crate) async fn wait_for_job(site: &Site<'_>, group: &'static str, offset: i64) {
+    let mut worker = Worker::new(site, group);
+    until(async || match worker.work(site).await {
+        Ok(Some(last)) if last == offset => Ok(()),
+        other => Err(other),
     })
     .await;
 }

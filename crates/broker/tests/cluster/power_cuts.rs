@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 
-use crate::billing::{JOBS, end_of, wait_for_new_job};
+use crate::billing::{JOBS, end_of, persist, wait_for_job, wait_for_new_job};
 use crate::finding::Role;
 use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until};
 use crate::slow_disks::Pace;
@@ -185,5 +185,33 @@ fn queue_goes_on_after_the_share_coordinator_has_lost_its_state() {
         wait_for_new_job(site, "printing").await;
         lose_from(site, ("__share_group_state", 0), 0).await;
         wait_for_new_job(site, "printing").await;
+    });
+}
+
+#[test]
+fn queue_keeps_its_waiting_jobs_after_the_group_coordinator_has_lost_the_group() {
+    simulate_one(5, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        wait_for_new_job(site, "printing").await;
+        site.write((JOBS, 0), &["waiting"]).await;
+        let waiting = end_of(site, (JOBS, 0)).await - 1;
+        lose_from(site, OFFSETS, 0).await;
+        wait_for_job(site, "printing", waiting).await;
+    });
+}
+
+#[test]
+fn instance_with_the_epoch_of_a_forgotten_one_loses_no_record() {
+    simulate_one(6, ONE, async |site| {
+        let case = || Case { id: "billing".to_owned(), versions: Versions::LIBRDKAFKA, partition: ELSEWHERE };
+        prepare(site, &[case()]).await;
+        let kept_end = end_of(site, STATE).await;
+        case().commit(site, 2).await;
+        lose_from(site, STATE, kept_end).await;
+        let mut producer = case().start(site).await;
+        let sent = persist(async || site.send_in_transaction(&mut producer, ELSEWHERE, &["billing 3"]).await).await;
+        assert_eq!(sent, Err(ErrorCode::OutOfOrderSequenceNumber));
+        case().commit(site, 4).await;
+        case().assert_committed(site, &[1, 2, 4]).await;
     });
 }

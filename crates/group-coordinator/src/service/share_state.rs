@@ -17,7 +17,7 @@ use crate::error::GroupError;
 use crate::inputs::GroupRequest;
 use crate::modern::partitions::Partition;
 use crate::share::deletion::Deletion;
-use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset};
+use crate::share::initialization::{Initialization, InitializationOutcome, StartOffset, UNINITIALIZED_START_OFFSET};
 use crate::share::lost_state::StateCheck;
 use crate::share::manager::{ShareRequest, ShareResponder};
 use crate::share::persister::SharePersister;
@@ -25,6 +25,13 @@ use crate::share::state_lock::{Attempt, StateLock};
 
 /// The outcome of a change for each of its partitions or topics.
 pub(super) type Outcomes<K> = BTreeMap<K, Result<(), GroupError>>;
+
+/// What an initialization does with the start offset that a partition already has.
+#[derive(Clone, Copy)]
+enum Progress {
+    Kept,
+    Replaced,
+}
 
 impl GroupCoordinator {
     /// Sends a request about a share group to the shard of a partition.
@@ -52,6 +59,8 @@ impl GroupCoordinator {
 
     /// Initializes partitions that members subscribe to. A topic succeeds or fails as a whole: otherwise the next
     /// attempt would take its other partitions for added ones, and start them at 0.
+    ///
+    /// A partition that already has a start offset keeps it, because a power cut may have taken only the group's record.
     pub(super) fn initialize_subscribed_topics(
         &self,
         initialization: Initialization,
@@ -59,7 +68,7 @@ impl GroupCoordinator {
     ) -> JoinHandle<()> {
         let (coordinator, persister) = (self.clone(), persister.clone());
         self.0.tasks.spawn(async move {
-            let outcomes = coordinator.initialize_partitions(&initialization, &persister).await;
+            let outcomes = coordinator.initialize_partitions(&initialization, Progress::Kept, &persister).await;
             let group_id = Arc::clone(&initialization.lock.group_id);
             let mut failed = BTreeSet::new();
             for ((topic_id, partition), outcome) in &outcomes {
@@ -109,7 +118,7 @@ impl GroupCoordinator {
     ) -> Result<Outcomes<Partition>, GroupError> {
         let (coordinator, persister) = (self.clone(), persister.clone());
         self.run_to_end(async move {
-            let outcomes = coordinator.initialize_partitions(&initialization, &persister).await;
+            let outcomes = coordinator.initialize_partitions(&initialization, Progress::Replaced, &persister).await;
             coordinator.record_initialized(initialization.lock, succeeded(&outcomes), &outcomes, &persister).await?;
             Ok(outcomes)
         })
@@ -164,6 +173,7 @@ impl GroupCoordinator {
     async fn initialize_partitions(
         &self,
         Initialization { lock, state_epoch, offsets, follows_interruption }: &Initialization,
+        progress: Progress,
         persister: &impl SharePersister,
     ) -> Outcomes<Partition> {
         if *follows_interruption {
@@ -172,7 +182,14 @@ impl GroupCoordinator {
         let time_max = self.0.config.share_initialize_retry_interval;
         let calls: Vec<_> = (offsets.iter())
             .map(|&StartOffset { partition, offset, .. }| async move {
-                let call = persister.initialize_state(&lock.group_id, partition, *state_epoch, offset);
+                let call = async {
+                    let stored = match progress {
+                        Progress::Kept => persister.progress(&lock.group_id, partition).await?.0,
+                        Progress::Replaced => UNINITIALIZED_START_OFFSET,
+                    };
+                    let offset = if stored == UNINITIALIZED_START_OFFSET { offset } else { stored };
+                    persister.initialize_state(&lock.group_id, partition, *state_epoch, offset).await
+                };
                 let outcome = timeout(time_max, while_locked(lock, call)).await;
                 (partition, outcome.unwrap_or_else(|_| Err(ErrorCode::CoordinatorNotAvailable.into())))
             })

@@ -22,7 +22,7 @@ use crate::modern::partitions::Partition;
 use crate::rebalances::Cause;
 
 /// Leaves the choice to the partition's leader, which follows `share.auto.offset.reset`.
-pub(super) const UNINITIALIZED_START_OFFSET: i64 = -1;
+pub(crate) const UNINITIALIZED_START_OFFSET: i64 = -1;
 
 /// The offset at which a share partition is to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
