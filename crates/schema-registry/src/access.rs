@@ -24,7 +24,7 @@ use dohle_security::login::Account;
 use dohle_security::{Operation, SaslMechanism};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_local;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::credentials::Credentials;
 use crate::api::Right;
@@ -45,7 +45,10 @@ const REFUSAL_LIFETIME: Duration = Duration::from_secs(2);
 const CONCURRENT_LOGINS_MAX: usize = 16;
 const LOCKOUT: Duration = Duration::from_secs(60);
 const LOGINS_MAX: usize = 10_000;
+/// The brokers are away if the registry itself cannot log in within this time.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// Brokers may delay a refusal (`connection.failed.authentication.delay.ms`). Silence towards one caller counts as one.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Whose rights count.
 pub(crate) enum Caller {
@@ -233,13 +236,28 @@ impl Access {
         let mechanisms = slot.known_login().map_or_else(|| self.mechanisms(credentials), |known| vec![known.mechanism]);
         for mechanism in mechanisms {
             let cluster = self.cluster_of(credentials, mechanism)?;
-            let opened = cluster.operation_within("authenticate", PATIENCE).open(Route::Any).await;
+            let began = Instant::now();
+            let opened = async {
+                match open(&cluster, PATIENCE).await {
+                    Err(error) if error.is_temporary() => open(&cluster, REFUSAL_DELAY_MAX).await,
+                    other => other,
+                }
+            };
+            let failure = tokio::select! {
+                biased;
+                opened = opened => match opened {
+                    Err(error) if is_refused_login(&error) => continue,
+                    // An outage would have shown by now.
+                    Err(error) if error.is_temporary() && began.elapsed() > 3 * PATIENCE => continue,
+                    other => other.err(),
+                },
+                error = self.outage() => Some(error),
+            };
             let now = Instant::now();
-            let login = match (opened, slot.known_login()) {
-                (Ok(_), _) => Login { mechanism, accepted: now, tried: now, expiry_ms: credentials.expiry_ms() },
-                (Err(error), _) if is_refused_login(&error) => continue,
-                (Err(error), Some(known)) if error.is_temporary() => Login { tried: now, ..known },
-                (Err(error), _) => {
+            let login = match (failure, slot.known_login()) {
+                (None, _) => Login { mechanism, accepted: now, tried: now, expiry_ms: credentials.expiry_ms() },
+                (Some(error), Some(known)) if error.is_temporary() => Login { tried: now, ..known },
+                (Some(error), _) => {
                     return Err(Code::StoreTimedOut.because(format!("No broker checks the login: {error}")));
                 }
             };
@@ -247,6 +265,16 @@ impl Access {
             return Ok(login.mechanism);
         }
         Err(slot.refuse())
+    }
+
+    /// Returns once the registry itself cannot log in. Most logins of callers end before the first attempt.
+    async fn outage(&self) -> ClientError {
+        loop {
+            sleep(CONFIRMATION_WAIT).await;
+            if let Err(error) = open(&self.own_cluster, PATIENCE).await {
+                return error;
+            }
+        }
     }
 
     /// HTTP does not name the mechanism of a password, so the registry tries its own one first, and then the others.
@@ -305,6 +333,11 @@ impl Access {
         // Brokers tell the rights only to those with Describe.
         Err(Code::Forbidden.because(format!("This change needs the rights Describe and {operation} on {resource}.")))
     }
+}
+
+/// Logs in at any broker.
+async fn open(cluster: &Cluster, patience: Duration) -> Result<(), ClientError> {
+    cluster.operation_within("authenticate", patience).open(Route::Any).await.map(drop)
 }
 
 /// The bits of the operations that the client may do. Brokers also tell them for a topic that does not exist.

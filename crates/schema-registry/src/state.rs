@@ -409,12 +409,21 @@ impl State {
     /// The notes with the highest ids that only this instance knows, because the topic has lost them.
     pub(crate) fn id_notes(&self) -> Vec<Record> {
         let lost = self.contexts.iter().filter(|(_, it)| it.highest_id > it.recorded_id.max(self.skipped_id));
-        lost.map(|(name, it)| Key::HighestId(name.clone()).with(&json!({"id": it.highest_id}))).collect()
+        lost.map(id_note).collect()
+    }
+
+    /// The notes with the highest ids of all contexts.
+    pub(crate) fn all_id_notes(&self) -> Vec<Record> {
+        self.contexts.iter().map(id_note).collect()
     }
 
     pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
+}
+
+fn id_note((name, context): (&String, &Context)) -> Record {
+    Key::HighestId(name.clone()).with(&json!({"id": context.highest_id}))
 }
 
 /// The versions that a schema of `subject` refers to.

@@ -57,7 +57,8 @@ impl Subject {
             "contains a control character".to_owned()
         } else if matches!(self.name(), "__GLOBAL" | "__EMPTY") || self.name().starts_with(":*:") {
             "is reserved".to_owned()
-        } else if self.name().starts_with(":.") {
+        } else if self.name().starts_with(":.") || Self::new(&self.0) != *self {
+            // In the second case, its records would be read as those of another subject.
             "has two contexts".to_owned()
         } else {
             return Ok(());
@@ -96,6 +97,13 @@ mod tests {
         assert_eq!(Subject::within(".b", "a").as_str(), ":.b:a");
         assert_eq!(Subject::within(".b", ":.c:a").context(), ".c");
         assert_eq!(Subject::new(":.b").as_str(), ":.b:");
+    }
+
+    #[test]
+    fn name_that_reads_as_another_is_refused() {
+        for subject in [Subject::new(":.::.:a"), Subject::new(":.::.b"), Subject::within(".:b", "a")] {
+            assert!(subject.check().is_err(), "{subject}");
+        }
     }
 
     #[test]

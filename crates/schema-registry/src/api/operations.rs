@@ -23,7 +23,10 @@ pub(super) fn status(state: &State, request: &ApiRequest) -> Value {
 /// success shows that the topic can be written.
 pub(super) fn take_over(state: &State) -> Decision {
     let note = json!({"offset": state.end_offset()});
-    Decision::changing(note.clone(), Right::Cluster, vec![Key::TakeOver.with(&note)])
+    // The others keep no note of an id whose schema they have deleted permanently, so compaction would free it.
+    let mut records = state.all_id_notes();
+    records.push(Key::TakeOver.with(&note));
+    Decision::changing(note, Right::Cluster, records)
 }
 
 #[derive(Deserialize)]

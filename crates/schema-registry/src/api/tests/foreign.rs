@@ -25,6 +25,16 @@ fn foreign_write_makes_the_registry_read_only_until_a_take_over() {
 }
 
 #[test]
+fn id_that_another_registry_has_deleted_stays_used() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 7, "\"int\""));
+    registry.append_foreign(FIRST, None);
+    registry.call("POST /dohle/take-over").unwrap();
+    registry.compact();
+    assert_eq!(registry.register("b", "\"string\""), Ok((8, 1)));
+}
+
+#[test]
 fn copy_of_a_take_over_counts_for_nothing() {
     let mut registry = Registry::default();
     registry.append_foreign(r#"{"keytype":"NOOP","magic":0,"dohle":"take-over"}"#, Some(json!({"offset": 100})));
