@@ -1,4 +1,4 @@
-//! The responses of a schema registry. It never changes what an id or a version stands for.
+//! The responses of a schema registry. It never changes what an id stands for, together with its references.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Default for Owner {
     }
 }
 
-/// The owner of a response, unless all viewers share it, and its path.
+/// The owner of a response, unless all viewers share it, and the id that needs it with its path.
 pub(super) type Key = (Option<Owner>, Arc<str>);
 
 /// The responses for all viewers, so that the memory does not grow with their number. The oldest make room.

@@ -129,12 +129,12 @@ impl RegistryClient {
     pub(super) async fn fetch(&self, id: SchemaId, subject: &str) -> Result<Fetched, LookupError> {
         let path = self.path_of(id, subject);
         in_time(async {
-            let root = self.cached(&path).await?.ok_or(LookupError::Unknown)?;
+            let root = self.cached(&path, id).await?.ok_or(LookupError::Unknown)?;
             // Payloads of JSON Schema are readable as they are, so they need no references.
             if root.schema_type()? == SchemaType::Json {
                 return Fetched::new(root, Vec::new());
             }
-            self.with_references(root, subject).await
+            self.with_references(id, root, subject).await
         })
         .await
     }
@@ -144,10 +144,15 @@ impl RegistryClient {
     /// # Errors
     /// If a reference is not available, or the schema cannot be used.
     pub(crate) async fn fetch_version(&self, subject: &str, version: &SubjectVersion) -> Result<Fetched, LookupError> {
-        in_time(self.with_references(Arc::clone(&version.registered), subject)).await
+        in_time(self.with_references(SchemaId::Id(version.id), Arc::clone(&version.registered), subject)).await
     }
 
-    async fn with_references(&self, root: Arc<RegisteredSchema>, subject: &str) -> Result<Fetched, LookupError> {
+    async fn with_references(
+        &self,
+        id: SchemaId,
+        root: Arc<RegisteredSchema>,
+        subject: &str,
+    ) -> Result<Fetched, LookupError> {
         let mut pending = root.references(subject)?;
         // The references that wait for their own ones, each with the number of pending ones that are not its own.
         let mut waiting = Vec::new();
@@ -156,7 +161,7 @@ impl RegistryClient {
         let mut size_bytes = root.schema.len();
         while let Some(reference) = pending.pop() {
             if seen.insert(reference.clone()) {
-                let referenced = self.referenced(&reference).await?;
+                let referenced = self.referenced(&reference, id).await?;
                 size_bytes += referenced.schema.len();
                 if seen.len() > REFERENCES_MAX || size_bytes > SCHEMA_BYTES_MAX {
                     return Err(LookupError::TooLarge);
@@ -172,17 +177,18 @@ impl RegistryClient {
         Fetched::new(root, complete)
     }
 
-    async fn referenced(&self, reference: &Reference) -> Result<Arc<RegisteredSchema>, LookupError> {
+    async fn referenced(&self, reference: &Reference, root: SchemaId) -> Result<Arc<RegisteredSchema>, LookupError> {
         let unknown = || LookupError::UnknownReference(reference.clone());
         let subject = segment(&reference.subject).ok_or_else(unknown)?;
         // Old records may need a version that has been deleted since.
         let path = format!("subjects/{subject}/versions/{}?deleted=true", reference.version);
-        self.cached(&path).await?.ok_or_else(unknown)
+        self.cached(&path, root).await?.ok_or_else(unknown)
     }
 
-    /// `None` if the registry has nothing at the path.
-    async fn cached(&self, path: &str) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
-        let key = (self.login.as_ref().map(|login| login.owner), Arc::from(path));
+    /// `None` if the registry has nothing at the path. Schemas do not share their references, because the numbers of a
+    /// subject's versions begin anew after a permanent deletion. `root` is the schema that needs the response.
+    async fn cached(&self, path: &str, root: SchemaId) -> Result<Option<Arc<RegisteredSchema>>, LookupError> {
+        let key = (self.login.as_ref().map(|login| login.owner), Arc::from(format!("{root} {path}")));
         let cached = || self.registry.cache.lock().get(&key);
         if let Some(schema) = cached() {
             return Ok(Some(schema));
