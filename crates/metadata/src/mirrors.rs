@@ -25,6 +25,8 @@ const TRUNCATIONS_MAX: usize = 8;
 /// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps unknown keys.
 const MOVED_PREFIX: &str = "moved ";
 
+/// The setting that says whether a topic deletes or compacts.
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The settings that say for how long a topic keeps records.
 pub const RETENTION_LIMITS: [&str; 3] = ["min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
@@ -199,6 +201,20 @@ impl Mirrors {
     /// The topics of one mirror, in all states.
     pub fn topics_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (TopicId, &'a MirrorTopic)> {
         self.topics().filter(move |(_, topic)| topic.mirror_name == name)
+    }
+
+    /// The topics that any mirror has copied from the source of this one, and that no longer follow it.
+    pub fn stopped_topics_of_source(&self, name: &str) -> impl Iterator<Item = TopicId> {
+        let source = self.get(name).map(|mirror| &mirror.source_cluster_id);
+        let is_stopped = move |it: &MirrorTopic| Some(&it.source_cluster_id) == source && !it.state.follows_source();
+        self.topics().filter(move |(_, topic)| is_stopped(topic)).map(|(id, _)| id)
+    }
+
+    /// Whether groups may have moved here from the source of this mirror. What they need must then outlast their
+    /// deletion there.
+    #[must_use]
+    pub fn may_have_moved_groups(&self, name: &str) -> bool {
+        self.stopped_topics_of_source(name).next().is_some() || self.moved_topics(name).next().is_some()
     }
 
     /// Finds a topic that is or was mirrored.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dohle_config::{MirrorConfig, TopicConfig};
+use dohle_metadata::mirrors::CLEANUP_POLICY;
 use dohle_metadata::{ConfigResource, Image};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::mirrors::MirrorState;
@@ -64,7 +65,9 @@ impl MirrorConfigs {
         // The mirror of a reversed topic leaves a higher limit alone. Only it knows how low the source's is.
         let stays = |(name, value): &NewValue| {
             let is_raised = value.as_ref().is_some_and(|value| present.compare_retention(name, value).is_ge());
-            !config.copies_topic_config(name) || (mirrored.keeps_setting(name) && is_raised)
+            // The mirror leaves it to the operator to give such a topic a policy that removes its older records.
+            let is_own_policy = name == CLEANUP_POLICY && mirrored.has_own_retention;
+            !config.copies_topic_config(name) || (mirrored.keeps_setting(name) && is_raised) || is_own_policy
         };
         let Some((name, _)) = changed.iter().find(|change| !stays(change)) else { return Ok(()) };
         let mirror = &mirrored.mirror_name;

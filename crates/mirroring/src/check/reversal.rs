@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dohle_config::TopicConfig;
-use dohle_metadata::mirrors::RETENTION_LIMITS;
+use dohle_metadata::mirrors::{CLEANUP_POLICY, RETENTION_LIMITS};
 use dohle_model::{BrokerId, TopicId};
 use dohle_protocol::messages::check_mirror_response::ReversiblePartition;
 pub(super) use dohle_protocol::messages::check_mirror_response::ReversibleTopic;
@@ -18,9 +18,10 @@ use dohle_protocol::mirrors::{MirrorState, UNKNOWN_OFFSET, is_repartition_topic}
 
 use super::formats::{FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_FETCH, fetch_topic, log_starts};
 use super::report::{StepError, require_success};
-use super::settings::{CLEANUP_POLICY, TOPIC_RESOURCE, request, value};
+use super::settings::{TOPIC_RESOURCE, request, value};
 use super::{Check, NAMES_PER_REQUEST, Selection};
 use crate::metadata_sync::SyncTarget;
+use crate::metadata_sync::removes_more;
 use crate::source::{SourceCluster, SourceConnection};
 
 const READ_COMMITTED: i8 = 1;
@@ -164,7 +165,7 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
     starts.filter(|start| *start < end.offset).min().unwrap_or(-1)
 }
 
-/// A reversed topic keeps the higher limits of retention, and gets the other cluster's `cleanup.policy`.
+/// A reversed topic keeps the higher limits of retention, and its `cleanup.policy` if the other one removes more.
 pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
     let Check { here, source, report, .. } = check;
     let mut differing = Vec::new();
@@ -181,8 +182,7 @@ pub(super) async fn compare_retention(check: &Check, reversible: &mut [Reversibl
                 &here.image.topic_overrides(&topic.name.as_str().into()),
             );
             let policy = value(there, CLEANUP_POLICY).unwrap_or_default();
-            let gains = |word: &str, has: bool| policy.contains(word) && !has;
-            if gains("compact", own.cleanup_policy.compact) || gains("delete", own.cleanup_policy.delete) {
+            if removes_more(policy, &own) {
                 policy.clone_into(&mut topic.new_cleanup_policy);
             }
             topic.is_compacted = own.cleanup_policy.compact;

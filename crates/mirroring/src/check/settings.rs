@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dohle_config::AuthorizerSettings;
+use dohle_metadata::mirrors::CLEANUP_POLICY;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::DescribeConfigsRequest;
 use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -16,7 +17,6 @@ use crate::source::SourceCluster;
 pub(super) const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const DEFAULT_SOURCE: i8 = 5;
-pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 const DELETE_RETENTION: &str = "delete.retention.ms";
 const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 const AUTHORIZER: &str = "authorizer.class.name";

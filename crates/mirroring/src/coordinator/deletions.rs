@@ -1,11 +1,13 @@
 //! Lets the deletion of offsets follow, with which an operator makes a group start anew. Only offsets that this
-//! coordinator has copied are deleted, because the others may belong to readers in this cluster.
+//! coordinator has copied are deleted, because the others may belong to readers in this cluster. Once a topic has
+//! stopped, none are: its groups have moved here, and may read topics that are still mirrored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_model::{TopicId, Uuid};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::sync_mirror_request::{CopiedGroup, CopiedOffset};
+use dohle_protocol::mirrors::AHEAD_OF_SOURCE;
 
 use super::snapshot::OffsetCopy;
 
@@ -66,9 +68,15 @@ impl CopiedPartitions {
     pub(super) fn settle(&mut self, deleted: &Self, refused: &BTreeMap<String, ErrorCode>) {
         self.0.retain(|key, partitions| {
             match (refused.get(&key.0), deleted.0.get(key)) {
-                (Some(ErrorCode::NonEmptyGroup | ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion), _) => {
-                    partitions.clear()
-                }
+                (
+                    Some(
+                        &(ErrorCode::NonEmptyGroup
+                        | ErrorCode::GroupIdNotFound
+                        | ErrorCode::UnsupportedVersion
+                        | AHEAD_OF_SOURCE),
+                    ),
+                    _,
+                ) => partitions.clear(),
                 (None, Some(deleted)) => partitions.retain(|partition| !deleted.contains(partition)),
                 _ => {}
             }

@@ -115,7 +115,8 @@ impl Coordinator {
         let unread = snapshot.groups.problems();
         let has_all = unread.is_empty() && snapshot.groups.groups.values().all(|group| group.pending_topics.is_empty());
         history.copied.retain_groups(|id| self.source.config().includes_group(id));
-        let deleted = if has_all { history.copied.add_deletions(&mut copy) } else { CopiedPartitions::default() };
+        let may_delete = has_all && !self.local.broker.image.load().mirrors().may_have_moved_groups(&self.local.name);
+        let deleted = if may_delete { history.copied.add_deletions(&mut copy) } else { CopiedPartitions::default() };
         let deletions = copy.groups.split_off(count);
         let mut refused = self.send_offsets(deletions, copy.metadata_offset).await;
         refused.extend(self.send_offsets(copy.groups, copy.metadata_offset).await);

@@ -390,9 +390,13 @@ impl Round<'_> {
     ) -> Result<(), SyncError> {
         let present = self.target.image.acls();
         // The users of stopped topics have moved here, and still need their groups when the source is tidied up.
-        let moved = copied.iter().filter(is_for_topics).filter(|acl| !is_denial(acl));
+        let image = self.target.image;
+        let stopped = image.mirrors().stopped_topics_of_source(self.target.name).filter_map(|id| image.topic_by_id(id));
+        let stopped: BTreeSet<_> =
+            stopped.map(|topic| Names::one(topic.name.as_str())).chain(topics.stopped.iter().copied()).collect();
+        let grants = present.iter().map(|(_, acl)| acl).filter(is_for_topics).filter(|acl| !is_denial(acl));
         let moved: BTreeSet<&str> =
-            moved.filter(|acl| Names::of(acl).includes_any(&topics.stopped)).map(|acl| &*acl.principal).collect();
+            grants.filter(|acl| Names::of(acl).includes_any(&stopped)).map(|acl| &*acl.principal).collect();
         let has_moved = |acl: &Acl| {
             moved.contains(&*acl.principal)
                 || moved.contains(EVERYONE)

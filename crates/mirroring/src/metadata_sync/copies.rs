@@ -72,7 +72,7 @@ impl Round<'_> {
     /// moved here, and needs its settings when the source is tidied up.
     fn settings_of_moved_groups(&mut self, is_gone: impl Fn(&MirrorCopy) -> bool) -> BTreeSet<MirrorCopy> {
         let (image, name) = (self.target.image, self.target.name);
-        let has_stopped = image.mirrors().topics_of(name).any(|(_, topic)| !topic.state.follows_source());
+        let has_stopped = image.mirrors().may_have_moved_groups(name);
         let kept: BTreeSet<_> =
             self.copies().filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some()).collect();
         for copy in &kept {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use dohle_config::property::{Scope, properties};
 use dohle_config::{ConfigSource, TopicConfig, validate_topic_config};
 use dohle_controller::{RETENTION_SETTINGS, severity_of_uncopied};
+use dohle_metadata::mirrors::{CLEANUP_POLICY, RETENTION_LIMITS};
 use dohle_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use dohle_protocol::messages::update_mirror_request::CopiedConfig;
-use dohle_protocol::mirrors::MirrorSeverity::{Note, Warning};
+use dohle_protocol::mirrors::MirrorSeverity::{Error, Note, Warning};
 
 use super::Round;
 
@@ -40,13 +41,30 @@ impl Round<'_> {
         for name in RETENTION_SETTINGS.iter().filter(|name| !described.contains_key(**name)) {
             self.findings.add(Warning, format!("The source does not tell {name} of some topics, so it is not copied."));
         }
+        let own = TopicConfig::resolve(&self.target.config.topic_defaults, &stored);
         for (name, (value, origin)) in described {
+            let is_excluded_limit =
+                RETENTION_LIMITS.contains(&name.as_str()) && !self.config.copies_topic_config(&name);
+            if is_excluded_limit && own.compare_retention(&name, &value).is_gt() {
+                let message = format!(
+                    "The topic {topic} has a lower {name} here than the source's {value}, so it removes records that the \
+                     source still keeps. For an archive, raise that setting here."
+                );
+                self.findings.add_for_topic(Warning, topic, message);
+            }
+            if name == CLEANUP_POLICY && entry.is_some_and(|it| it.has_own_retention) && removes_more(&value, &own) {
+                let message = format!(
+                    "The topic {topic} does not take {name}={value} from the source, because that would also remove its \
+                     older records. Set it here with kafka-configs, or keep the topic with `dohle mirror stop --topics`."
+                );
+                self.findings.add_for_topic(Error, topic, message);
+                continue;
+            }
             if !self.is_copied(topic, &name, &value, origin) {
                 continue;
             }
             if entry.is_some_and(|it| it.keeps_setting(&name)) {
-                let order =
-                    TopicConfig::resolve(&self.target.config.topic_defaults, &stored).compare_retention(&name, &value);
+                let order = own.compare_retention(&name, &value);
                 if order.is_lt() {
                     let message =
                         format!("The reversed topic {topic} keeps its {name}, because the source has a lower one.");
@@ -97,6 +115,12 @@ impl Round<'_> {
         self.findings.add_for_topic(severity_of_uncopied(name), topic, message);
         false
     }
+}
+
+/// Whether a `cleanup.policy` has a way to remove records that the topic lacks.
+pub(crate) fn removes_more(policy: &str, own: &TopicConfig) -> bool {
+    let gains = |word: &str, has: bool| policy.contains(word) && !has;
+    gains("compact", own.cleanup_policy.compact) || gains("delete", own.cleanup_policy.delete)
 }
 
 /// Replaces a value with which another product, such as Redpanda, turns something off, and which Kafka refuses.

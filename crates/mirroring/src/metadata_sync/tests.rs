@@ -636,6 +636,32 @@ fn group_keeps_its_settings_when_the_source_is_tidied_up_after_a_stop() {
 }
 
 #[test]
+fn user_of_a_stopped_topic_keeps_its_group_although_the_operator_has_granted_the_topic() {
+    let (cluster, acls) = (Cluster::new(&[]), ["allow ann read topic a", "allow ann read group g"]);
+    cluster.create_own_acl(acls[0]);
+    cluster.settle(&source(&["a", "b"], &acls));
+    let topics = Some(vec![AlteredTopic { name: "a".to_owned(), ..Default::default() }]);
+    cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
+    cluster.settle(&source(&["a", "b"], &[]));
+    cluster.assert_acls(&acls);
+}
+
+#[test]
+fn archive_is_warned_of_a_lower_limit_and_does_not_begin_to_compact() {
+    let cluster = Cluster::new(&[("mirror.topic.properties.exclude", "retention.ms,retention.bytes")]);
+    let with = |policy| Source {
+        configs: Some(vec![
+            ("cleanup.policy", policy, ConfigSource::Topic),
+            ("retention.ms", "-1", ConfigSource::Topic),
+        ]),
+        ..source(&["a"], &[])
+    };
+    assert!(cluster.settle(&with("delete")).contains("a has a lower retention.ms here"));
+    assert!(cluster.settle(&with("compact")).contains("a does not take cleanup.policy=compact"));
+    assert_eq!(cluster.settings(), ["cleanup.policy=delete"]);
+}
+
+#[test]
 fn findings_are_bounded_and_keep_the_worst() {
     let mut findings = Findings::default();
     (0..300).for_each(|number| findings.add(MirrorSeverity::Warning, number.to_string()));

@@ -258,8 +258,10 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
     }
     for topic in topics.iter().filter(|topic| !topic.new_cleanup_policy.is_empty()) {
         let ReversibleTopic { name, new_cleanup_policy, .. } = topic;
-        say(format!("{name} gets cleanup.policy={new_cleanup_policy}, which also removes its older records."))?;
-        has_loss = true;
+        say(format!(
+            "{name} has cleanup.policy={new_cleanup_policy} in the other cluster, which would also remove its older \
+             records. It takes that only with --follow-retention, or when you set it here."
+        ))?;
     }
     Ok(has_loss)
 }

@@ -51,6 +51,24 @@ fn offset_follows_a_reset_and_a_deletion_but_not_beyond_the_records() {
 }
 
 #[test]
+fn group_that_is_ahead_here_outlasts_its_deletion_at_the_source() {
+    simulate(2, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 2, &[]).await;
+        for partition in [EVENTS, OUTPUT] {
+            east.write(partition, &["a", "b"]).await;
+            until(async || east.commit(GROUP, partition, 1).await).await;
+        }
+        catch_up(east, west).await;
+        west.wait_for_offsets().await;
+        west.commit(GROUP, EVENTS, 2).await.unwrap();
+        west.wait_for_offsets().await;
+        east.call_any(2, &DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] }).await;
+        west.wait_for_offsets().await;
+        assert_eq!((west.offset(GROUP, EVENTS).await, west.offset(GROUP, OUTPUT).await), (2, 1));
+    });
+}
+
+#[test]
 fn start_offset_of_a_share_group_follows() {
     simulate(3, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a", "b", "c"]).await;

@@ -1,7 +1,7 @@
 //! Who may write to a mirror, and when.
 
 use dohle_protocol::ErrorCode;
-use dohle_protocol::messages::CutOverMirrorRequest;
+use dohle_protocol::messages::{CutOverMirrorRequest, DeleteGroupsRequest};
 use dohle_protocol::mirrors::{MirrorOperation, MirrorState};
 use dohle_seams::Disk;
 
@@ -160,6 +160,21 @@ fn stopped_topic_stays_deleted_and_can_be_created_again() {
         west.write(EVENTS, &["afresh"]).await;
         west.cut_over().await;
         assert_eq!(west.read(EVENTS).await.values(), ["afresh"]);
+    });
+}
+
+#[test]
+fn group_outlasts_its_deletion_at_the_source_once_a_topic_has_stopped() {
+    simulate(4, [ONE, ONE], async |east, west| {
+        east.create_topic("first", 1, &[]).await;
+        mirror(east, west, &[], &["a", "b"]).await;
+        until(async || east.commit("moved", EVENTS, 1).await).await;
+        let only = CutOverMirrorRequest { topics: Some(vec!["first".to_owned()]), ..Default::default() };
+        assert_eq!(west.try_to_cut_over_with(only).await.unwrap().stopping_topics, ["first"]);
+        west.wait_for_offsets().await;
+        east.call_any(2, &DeleteGroupsRequest { groups_names: vec!["moved".to_owned()] }).await;
+        west.wait_for_offsets().await;
+        assert_eq!(west.offset("moved", EVENTS).await, 1);
     });
 }
 

@@ -58,6 +58,7 @@ impl LanePartition {
         };
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
         let is_compacted = || led.partition.config().cleanup_policy.compact;
+        let begins_response = cursor.unconfirmed.is_none();
         let Some(records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)? else {
             return Ok(());
         };
@@ -78,7 +79,17 @@ impl LanePartition {
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
         let overlaps = batch_headers(&records).next().is_some_and(|first| first.base_offset < cursor.end.0);
         let is_corrupt = (self.errors > 0 || overlaps) && begins_with_corrupt_batch(&records);
-        let inspect = || inspect_batches(&records, cursor.end, source_end, topic.base_epoch);
+        // No checksum covers the length or the leader epoch of a batch. A source never cuts its first batch short.
+        let is_cut_short =
+            begins_response && (1..self.fetch_size.bytes().unsigned_abs() as usize).contains(&records.len());
+        let is_from_future = |it: BatchHeader| (0..it.partition_leader_epoch).contains(&self.source_epoch.0);
+        let inspect = || match inspect_batches(&records, cursor.end, source_end, topic.base_epoch) {
+            (0, None) if is_cut_short => (0, Some(BatchObstacle::Malformed)),
+            (0, Some(BatchObstacle::LateEpoch)) if BatchHeader::decode(&records).is_ok_and(is_from_future) => {
+                (0, Some(BatchObstacle::Malformed))
+            }
+            other => other,
+        };
         match if is_corrupt { (0, Some(BatchObstacle::Malformed)) } else { inspect() } {
             (0, None) => {}
             (0, Some(BatchObstacle::OldFormat(behind))) => {
