@@ -231,7 +231,7 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
         rows.push([format!("{topic}-{index}"), offsets, "the other cluster has deleted these".to_owned()]);
     }
     rows.sort();
-    let mut has_loss = !rows.is_empty();
+    let has_loss = !rows.is_empty();
     show_table(["PARTITION", "DELETED-OFFSETS", "FURTHER-EFFECTS"], rows)?;
     if plan.values().any(|it| matches!(it.change, Change::Gap(_))) {
         say(FURTHER_GAPS)?;

@@ -248,9 +248,9 @@ fn dry_run_finds_the_obstacles_of_a_cut_over_and_stops_nothing() {
         let dry_run = async || west.try_to_cut_over_with(request()).await.unwrap();
         let mut producer = east.transactional_producer("writer", Versions::NEWEST).await;
         east.send_in_transaction(&mut producer, EVENTS, &["b"]).await.unwrap();
-        wait_for(&dry_run, |it| it.obstacles.iter().any(|it| it.contains("open transaction"))).await;
+        wait_for(dry_run, |it| it.obstacles.iter().any(|it| it.contains("open transaction"))).await;
         east.end_transaction(&mut producer, true).await.unwrap();
-        wait_for(&dry_run, |it| it.stopping_topics == [TOPIC]).await;
+        wait_for(dry_run, |it| it.stopping_topics == [TOPIC]).await;
         east.write(EVENTS, &["c"]).await;
         assert_eq!(west.wait_for_copy(east, EVENTS).await.values(), ["a", "b", "c"]);
     });
