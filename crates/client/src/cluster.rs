@@ -241,6 +241,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// Sends the next requests for [`Route::Any`] to this broker, if a response has named it.
+    pub fn prefer(&self, id: i32) {
+        let mut state = self.state();
+        if let Some(node) = state.nodes.get(&id) {
+            state.preferred = Some((node.host.clone(), node.port));
+            state.idle.remove(&Route::Any);
+        }
+    }
+
     /// The value of `default.api.timeout.ms`, unless this handle has a shorter time.
     pub(crate) fn api_timeout(&self) -> Duration {
         self.skipping.as_ref().map_or(Duration::MAX, |skipping| skipping.1).min(self.shared.api_timeout)

@@ -85,10 +85,15 @@ pub(crate) enum Freshness {
     Latest,
 }
 
-pub(crate) fn freshness(request: &ApiRequest) -> Freshness {
+pub(crate) fn freshness(state: &State, request: &ApiRequest) -> Freshness {
     let is_number = |version: &str| version.parse().is_ok_and(|number: i32| number > 0);
     match (request.method.as_str(), &request.segments()[..]) {
         ("GET", ["schemas", "ids", _]) if request.text("fetchMaxId").is_some() => Freshness::LatestIfAvailable,
+        ("GET", ["schemas", "ids", id] | ["schemas", "ids", id, "schema"])
+            if reading::is_fallback(state, request, id) =>
+        {
+            Freshness::LatestIfAvailable
+        }
         ("GET", [] | ["schemas", "types"] | ["associations", ..]) => Freshness::Any,
         ("GET", ["schemas", "ids" | "guids", _] | ["schemas", "ids", _, "schema"]) => Freshness::Any,
         ("GET", ["subjects", _, "versions", version] | ["subjects", _, "versions", version, "schema"])
@@ -99,6 +104,16 @@ pub(crate) fn freshness(request: &ApiRequest) -> Freshness {
         ("POST", ["subjects", _] | ["subjects", _, "versions"]) => Freshness::LatestIfAvailable,
         _ => Freshness::Latest,
     }
+}
+
+/// Answers for an id or a GUID that only the `former` state has, unless the client would then get other references.
+pub(crate) fn decide_in_former(former: &State, present: &State, request: &ApiRequest) -> Option<Decision> {
+    let entry = match request.segments()[..] {
+        ["schemas", "ids", id, ..] => reading::find_id(former, request, id).ok()?,
+        ["schemas", "guids", guid] => reading::find_guid(former, request, guid).ok()?[0],
+        _ => return None,
+    };
+    former.has_same_references(entry, present).then(|| decide(former, None, request).ok())?
 }
 
 /// `cluster_id` is that of the Kafka cluster, if a broker has told it.
@@ -133,7 +148,7 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
         ("GET", ["schemas", "ids", id, "subjects"]) => reading::subjects_of_id(state, request, id),
         ("GET", ["schemas", "ids", id, "versions"]) => reading::versions_of_id(state, request, id),
         ("GET", ["schemas", "guids", guid]) => reading::schema_with_guid(state, request, guid),
-        ("GET", ["schemas", "guids", guid, "ids"]) => reading::ids_of_guid(state, guid),
+        ("GET", ["schemas", "guids", guid, "ids"]) => reading::ids_of_guid(state, request, guid),
         ("GET", ["subjects"]) => reading::subjects(state, request),
         ("POST", ["subjects", name]) => registering::look_up(state, request, &subject(name)),
         ("DELETE", ["subjects", name]) => deleting::subject(state, request, &subject(name)),

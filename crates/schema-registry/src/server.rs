@@ -82,6 +82,7 @@ impl Registry {
             tokio::select! {
                 () = server::serve(listener, options, stop, respond) => {}
                 never = service.topic.follow() => match never {},
+                never = service.topic.watch_leader() => match never {},
                 never = service.record_lost_ids() => match never {},
             }
         })?;

@@ -84,13 +84,12 @@ impl Service {
         let decision = self.decide_freshly(&request).await?;
         let Some(change) = decision.change else { return Ok(decision.answer) };
         self.access.authorize(&caller, &change.right).await?;
-        let answer = self.change(&request, &caller, change.right).await;
         let (method, path, user) = (&request.method, head.uri.path(), caller.name());
-        match &answer {
-            Ok(_) => tracing::info!(user, %peer, %method, path, "the schema registry has made a change"),
-            Err(error) => {
-                tracing::warn!(user, %method, path, error = ?error.message, "a change of the schema registry has failed")
-            }
+        // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
+        tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
+        let answer = self.change(&request, &caller, change.right).await;
+        if let Err(error) = &answer {
+            tracing::warn!(user, %method, path, error = ?error.message, "a change of the schema registry has failed");
         }
         answer
     }
@@ -128,7 +127,7 @@ impl Service {
 
     /// Decides on a state that is new enough for the request.
     async fn decide_freshly(&self, request: &ApiRequest) -> Result<Decision, ApiError> {
-        let freshness = api::freshness(request);
+        let freshness = api::freshness(&self.topic.state(), request);
         let known = || self.decide(request).ok().filter(|decision| decision.change.is_none());
         let may_be_old = match freshness {
             Freshness::Any => true,
@@ -138,7 +137,7 @@ impl Service {
         if let Some(decision) = may_be_old.then(known).flatten() {
             return Ok(decision);
         }
-        let of_former_topic = || api::decide(&*self.topic.former_state()?, None, request).ok();
+        let of_former_topic = || api::decide_in_former(&*self.topic.former_state()?, &self.topic.state(), request);
         if let Some(decision) = (freshness == Freshness::Any).then(of_former_topic).flatten() {
             return Ok(decision);
         }

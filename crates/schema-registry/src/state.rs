@@ -147,6 +147,20 @@ impl State {
             || (known.text != content.text && !says_the_same())
     }
 
+    /// Whether all direct and indirect references of a version lead to the same schemas in `other` as here.
+    pub(crate) fn has_same_references(&self, entry: Entry<'_>, other: &Self) -> bool {
+        let (mut pending, mut seen) = (vec![entry], BTreeSet::new());
+        while let Some(Entry { subject, version, .. }) = pending.pop() {
+            for name in targets(subject, &version.schema.content).filter(|name| seen.insert(name.clone())) {
+                match self.version(&name.0, name.1).zip(other.version(&name.0, name.1)) {
+                    Some((own, same)) if own.version.schema.content == same.version.schema.content => pending.push(own),
+                    _ => return false,
+                }
+            }
+        }
+        true
+    }
+
     /// Takes in the next record of the topic.
     pub(crate) fn apply(&mut self, offset: i64, record: &Record, origin: Origin) {
         let decoded = Key::decode(&record.key);

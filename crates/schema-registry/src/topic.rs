@@ -3,6 +3,7 @@
 mod creation;
 mod following;
 mod guard;
+mod leader;
 mod transaction;
 
 use std::cell::{Cell, Ref, RefCell};

@@ -164,7 +164,7 @@ pub(super) fn latest_with_metadata(state: &State, request: &ApiRequest, subject:
 }
 
 /// The version that an id in a path means. The parameter `subject` says in which context to look.
-fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
+pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
     let missing = || Code::NoSchema.because(format!("Schema {text:.50} not found"));
     let id = text.parse().map_err(|_| missing())?;
     let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
@@ -180,6 +180,12 @@ fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Ent
         state.versions(&named).rfind(|entry| entry.version.id == id && entry.version.schema.guid == guid)
     });
     of_subject.or(meant).ok_or_else(missing)
+}
+
+/// Whether the subject of a request lacks the id. It may just have got it in another context, with another schema.
+pub(super) fn is_fallback(state: &State, request: &ApiRequest, id: &str) -> bool {
+    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    !subject.name().is_empty() && find_id(state, request, id).is_ok_and(|entry| entry.subject.name() != subject.name())
 }
 
 pub(super) fn schema(state: &State, request: &ApiRequest, id: &str) -> Decided {
@@ -209,18 +215,20 @@ pub(super) fn versions_of_id(state: &State, request: &ApiRequest, id: &str) -> D
     request.page(holders(state, request, id)?.into_iter(), show)
 }
 
-/// A version for each id with this GUID. There is at least one.
-fn find_guid<'a>(state: &'a State, text: &str) -> Result<Vec<Entry<'a>>, ApiError> {
+/// A version for each id with this GUID. There is at least one. The context of the request comes first, because equal
+/// references may mean other schemas elsewhere.
+pub(super) fn find_guid<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Vec<Entry<'a>>, ApiError> {
     let guid = Uuid::try_parse(text).map_err(|_| no_schema())?;
-    let entries: Vec<_> = state.contexts().flat_map(|context| state.by_guid(context, guid)).collect();
+    let mut entries: Vec<_> = state.contexts().flat_map(|context| state.by_guid(context, guid)).collect();
+    entries.sort_by_key(|entry| entry.subject.context() != request.context);
     if entries.is_empty() { Err(no_schema()) } else { Ok(entries) }
 }
 
 pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
-    Ok(formatted(state, request, find_guid(state, guid)?[0])?.into())
+    Ok(formatted(state, request, find_guid(state, request, guid)?[0])?.into())
 }
 
-pub(super) fn ids_of_guid(state: &State, guid: &str) -> Decided {
+pub(super) fn ids_of_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
     let show = |entry: Entry<'_>| json!({"context": entry.subject.context(), "id": entry.version.id});
-    Ok(find_guid(state, guid)?.into_iter().map(show).collect::<Value>().into())
+    Ok(find_guid(state, request, guid)?.into_iter().map(show).collect::<Value>().into())
 }

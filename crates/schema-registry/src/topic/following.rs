@@ -110,6 +110,14 @@ impl Topic {
             self.publish(cursor.offset);
             let batches = fetch(&mut reader, cursor.offset, IDLE_WAIT).await?;
             backoff.reset();
+            if batches.is_empty() {
+                // A former leader may answer so for ever.
+                reader.refresh().await?;
+                let has_forgotten_ids = self.state().has_forgotten_ids();
+                if has_forgotten_ids && !self.has_visible_guard().await? {
+                    self.contents.borrow_mut().state.set_guard(false);
+                }
+            }
             let start = only(reader.start_offsets(&[0]).await)?;
             if cursor.is_stale() || start != self.state().log_start_offset() {
                 *cursor = self.load(&mut reader).await?;

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::Registry;
+use crate::api::{ApiRequest, Freshness, decide_in_former, freshness};
 use crate::records::Key;
 use crate::state::Origin;
 use crate::subject::Subject;
@@ -43,4 +44,33 @@ fn id_that_has_changed_its_meaning_is_named_from_then_on() {
     assert!(later.ambiguous_ids().is_empty());
     later.compare_ids(&earlier);
     assert_eq!(Vec::from_iter(later.successor(0).ambiguous_ids()), [&(".".to_owned(), 2)]);
+}
+
+fn get(address: &str) -> ApiRequest {
+    ApiRequest::new(hyper::Method::GET, &address.parse().unwrap(), Default::default()).unwrap()
+}
+
+#[test]
+fn former_id_is_served_only_with_its_own_references() {
+    let with_money = |size: u32| {
+        let mut registry = Registry::default();
+        registry.register("money", &json!({"type": "fixed", "name": "Money", "size": size}).to_string()).unwrap();
+        registry
+    };
+    let mut former = with_money(8);
+    let references = json!([{"name": "Money", "subject": "money", "version": 1}]);
+    former
+        .send("POST /subjects/a/versions", &json!({"schema": r#"["null", "Money"]"#, "references": references}))
+        .unwrap();
+    for (present, is_served) in [(with_money(8), true), (with_money(4), false), (Registry::default(), false)] {
+        assert_eq!(decide_in_former(&former.state, &present.state, &get("/schemas/ids/2")).is_some(), is_served);
+    }
+}
+
+#[test]
+fn id_that_its_subject_lacks_needs_the_latest_state() {
+    let mut registry = Registry::default();
+    registry.register("a", "\"int\"").unwrap();
+    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=a")), Freshness::Any);
+    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=b")), Freshness::LatestIfAvailable);
 }
