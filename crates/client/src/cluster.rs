@@ -241,15 +241,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends the next requests for [`Route::Any`] to this broker, if a response has named it.
-    pub fn prefer(&self, id: i32) {
-        let mut state = self.state();
-        if let Some(node) = state.nodes.get(&id) {
-            state.preferred = Some((node.host.clone(), node.port));
-            state.idle.remove(&Route::Any);
-        }
-    }
-
     /// The value of `default.api.timeout.ms`, unless this handle has a shorter time.
     pub(crate) fn api_timeout(&self) -> Duration {
         self.skipping.as_ref().map_or(Duration::MAX, |skipping| skipping.1).min(self.shared.api_timeout)
@@ -632,6 +623,12 @@ impl Cluster {
         if !nodes.iter().any(|node| state.preferred.as_ref().is_some_and(|it| it.0 == node.host && it.1 == node.port)) {
             state.preferred = Some((first.host.clone(), first.port));
         }
+    }
+
+    /// Sends the next requests for [`Route::Any`] to this broker, if a response has named it.
+    pub fn turn_to(&self, id: i32) {
+        self.prefer(self.known_node(id).iter());
+        self.state().idle.remove(&Route::Any);
     }
 
     /// Lets [`Route::Any`] lead to the bootstrap address that first accepts a connection. There must be an address.

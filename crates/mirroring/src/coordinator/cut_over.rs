@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dohle_config::NamePatterns;
+use dohle_model::TopicId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest};
@@ -185,7 +186,9 @@ impl Attempt<'_> {
         self.delays.clear();
         let later = coordinator.read_groups(true).await?;
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
-        self.warnings = selection.unfinished_share_groups(&later).take(OBSTACLES_MAX).collect();
+        let readers = self.readers_of_stopped_topics(&later).await?;
+        self.warnings =
+            readers.into_iter().chain(selection.unfinished_share_groups(&later)).take(OBSTACLES_MAX).collect();
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)?;
@@ -286,10 +289,42 @@ impl Attempt<'_> {
         require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())
     }
 
+    /// Warns of the moving groups that also read a stopped topic, and have not done so here. The source may have mirrored
+    /// it back for them, but their offsets in it no longer follow.
+    async fn readers_of_stopped_topics(&self, read: &SourceGroups) -> Result<Vec<String>, Obstacles> {
+        let image = self.coordinator.local.broker.image.load_full();
+        let stopped: BTreeSet<_> = image.mirrors().stopped_topics_of_source(self.selection.mirror).collect();
+        let mut readers = Vec::new();
+        for (id, group) in read.groups.iter().filter(|(_, group)| self.selection.is_used_by(group)) {
+            let topics = group.offsets.keys().filter_map(|name| image.topic(name));
+            readers.extend(topics.filter(|topic| stopped.contains(&topic.id)).map(|topic| (id, topic)));
+        }
+        if readers.is_empty() {
+            return Ok(Vec::new());
+        }
+        let own = self.own_offsets(&Vec::from_iter(stopped)).await?;
+        readers.retain(|(id, topic)| {
+            own.get(*id).is_none_or(|own| own.is_share_group || own.partitions.iter().all(|it| it.0 != topic.id.0))
+        });
+        let warnings = readers.into_iter().map(|(id, topic)| {
+            let predicate = format!(
+                "also has offsets in {}, which are no longer copied, because that topic has stopped earlier. If the \
+                 group has read on at the source, reset them here before it starts",
+                topic.name
+            );
+            group_warning(id, &predicate).message
+        });
+        Ok(warnings.collect())
+    }
+
+    async fn own_offsets(&self, topics: &[TopicId]) -> Result<OwnOffsets, Obstacles> {
+        let own = self.coordinator.own_offsets(topics).await;
+        own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))
+    }
+
     /// The selected partitions in which groups have committed here, and have no offset at the source.
     async fn offsets_only_here(&self, read: &SourceGroups) -> Result<OwnOffsets, Obstacles> {
-        let own = self.coordinator.own_offsets(&self.selection.ids()).await;
-        let mut own = own.map_err(|error| Obstacles(vec![format!("A broker does not tell its offsets ({error}).")]))?;
+        let mut own = self.own_offsets(&self.selection.ids()).await?;
         own.retain(|id, OwnPartitions { partitions, .. }| {
             for (name, offsets) in read.groups.get(id).into_iter().flat_map(|group| &group.offsets) {
                 let Some(topic) = self.selection.topics.get(name) else { continue };

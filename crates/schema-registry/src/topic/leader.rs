@@ -25,7 +25,7 @@ impl Topic {
             for &id in usual.replica_nodes.iter().filter(|id| **id != usual.leader_id) {
                 if matches!(self.partition_at(Route::Node(id)).await, Ok(Some(it)) if it.leader_epoch > usual.leader_epoch)
                 {
-                    self.cluster.prefer(id);
+                    self.cluster.turn_to(id);
                 }
             }
         }

@@ -48,6 +48,14 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
         show_leftovers(admin, &before).await;
         show_resets(admin, &before).await;
         awaited.extend(cut_over(admin, options, options.timeout).await?);
+        if selection.topics.is_some() {
+            // The attempt has copied the metadata, and may so have found further topics that match.
+            let known_count = awaited.len();
+            awaited.extend(selection.describe(admin).await?.topics.into_keys());
+            if awaited.len() > known_count {
+                awaited.extend(cut_over(admin, options, options.timeout).await?);
+            }
+        }
     }
     let after = wait_until_stopped(admin, &before.name, &awaited, Wait::new(timeout)).await?;
     let hidden: Vec<_> = awaited.iter().filter(|name| !after.topics.contains_key(*name)).collect();

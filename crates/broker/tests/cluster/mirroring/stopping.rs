@@ -179,6 +179,22 @@ fn group_outlasts_its_deletion_at_the_source_once_a_topic_has_stopped() {
 }
 
 #[test]
+fn cut_over_names_a_group_that_has_read_on_in_a_stopped_topic() {
+    simulate(4, [ONE, ONE], async |east, west| {
+        east.create_topic("first", 1, &[]).await;
+        mirror(east, west, &[], &["a"]).await;
+        let only = CutOverMirrorRequest { topics: Some(vec!["first".to_owned()]), ..Default::default() };
+        assert_eq!(west.try_to_cut_over_with(only).await.unwrap().stopping_topics, ["first"]);
+        east.write(("first", 0), &["b"]).await;
+        for partition in [EVENTS, ("first", 0)] {
+            until(async || east.commit("both", partition, 1).await).await;
+        }
+        let response = wait_for(async || west.try_to_cut_over().await.unwrap(), |it| it.obstacles.is_empty()).await;
+        assert!(response.warnings.iter().any(|it| it.contains("both also has offsets in first")), "{response:?}");
+    });
+}
+
+#[test]
 fn running_or_paused_mirror_refuses_changes() {
     simulate(5, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a"]).await;
