@@ -628,7 +628,6 @@ impl Cluster {
     /// Sends the next requests for [`Route::Any`] to this broker, if a response has named it.
     pub fn turn_to(&self, id: i32) {
         self.prefer(self.known_node(id).iter());
-        self.state().idle.remove(&Route::Any);
     }
 
     /// Lets [`Route::Any`] lead to the bootstrap address that first accepts a connection. There must be an address.
