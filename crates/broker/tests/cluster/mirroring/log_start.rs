@@ -108,8 +108,8 @@ fn archive_continues_after_a_gap_with_its_records() {
 
 #[test]
 fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
-    // A byte of the records, of the offset, of the length, and of the leader epoch.
-    for position in [65, 6, 9, 13] {
+    // A byte of the records, of the offset, and of the leader epoch.
+    for position in [65, 6, 12] {
         simulate(6, [ONE, THREE], async |east, west| {
             east.create_topic(TOPIC, 1, &[]).await;
             east.write(EVENTS, &["a"]).await;

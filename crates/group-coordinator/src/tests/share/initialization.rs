@@ -116,5 +116,5 @@ async fn the_second_attempt_overtakes_the_state_that_an_earlier_group_has_left()
     service.persister.states.lock().unwrap().insert((JOBS, PartitionIndex(1)), (500, 77));
     assert_eq!(first.next(&service).await, (501, 0));
     assert_eq!([first.next(&service).await, first.next(&service).await], [(501, 0), (502, 2)]);
-    assert_eq!(service.persister.of(JOBS), [(502, -1); 2]);
+    assert_eq!(service.persister.of(JOBS), [(502, -1), (502, 77)], "a start offset is kept");
 }
