@@ -205,7 +205,7 @@ impl ProducerStates {
     /// Whether `header` can be a retry of its producer's batch at `offset`.
     ///
     /// No producer awaits an answer for a batch whose transaction has ended. The same sequences then come from a new
-    /// instance, whose coordinator has lost its last epoch in a power cut. To acknowledge them would lose their records.
+    /// instance, whose coordinator has lost its last epoch in a power cut. To acknowledge them would lose records.
     pub(crate) fn may_repeat(&self, header: &BatchHeader, offset: Offset) -> bool {
         let transaction_start = || self.in_epoch_of(header)?.transaction_start;
         !header.is_transactional() || transaction_start().is_some_and(|start| start <= offset)

@@ -362,7 +362,8 @@ fn archive_takes_a_limit_of_its_source_only_with_a_confirmation() {
     it.alter(excluding("retention.*")).unwrap();
     assert_refused(it.alter(excluding("retention.ms")), "retention.bytes");
     assert_refused(it.alter(excluding("segment.bytes")), "older records");
-    let reversal = AlterMirrorRequest { configs: excluding("").configs, ..for_topic(Reverse, "own") };
+    let reversal =
+        AlterMirrorRequest { operation: Reverse.code(), topics: for_topic(Reverse, "own").topics, ..excluding("") };
     assert_refused(it.alter(AlterMirrorRequest { may_truncate: true, ..reversal }), "older records");
     assert!(it.entry("t").has_own_retention);
     it.alter(AlterMirrorRequest { may_truncate: true, ..excluding("segment.bytes") }).unwrap();

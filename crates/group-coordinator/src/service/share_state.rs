@@ -60,7 +60,7 @@ impl GroupCoordinator {
     /// Initializes partitions that members subscribe to. A topic succeeds or fails as a whole: otherwise the next
     /// attempt would take its other partitions for added ones, and start them at 0.
     ///
-    /// A partition that already has a start offset keeps it, because a power cut may have taken only the group's record.
+    /// A partition that has a start offset keeps it, because a power cut may have taken only the group's record.
     pub(super) fn initialize_subscribed_topics(
         &self,
         initialization: Initialization,

@@ -289,8 +289,8 @@ impl Attempt<'_> {
         require_none(refused.iter().map(|(id, code)| explain(id, *code).message).collect())
     }
 
-    /// Warns of the moving groups that also read a stopped topic, and have not done so here. The source may have mirrored
-    /// it back for them, but their offsets in it no longer follow.
+    /// Warns of the moving groups that also read a stopped topic, and have not done so here. The source may have
+    /// mirrored it back for them, but their offsets in it no longer follow.
     async fn readers_of_stopped_topics(&self, read: &SourceGroups) -> Result<Vec<String>, Obstacles> {
         let image = self.coordinator.local.broker.image.load_full();
         let stopped: BTreeSet<_> = image.mirrors().stopped_topics_of_source(self.selection.mirror).collect();

@@ -126,7 +126,8 @@ async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
     }
 }
 
-/// Makes attempts until the stop has begun, or in a dry run could begin. Returns the topics that the coordinator has named.
+/// Makes attempts until the stop has begun, or in a dry run could begin. Returns the topics that the coordinator
+/// has named.
 async fn cut_over(admin: &Admin, options: &StopOptions, seconds: u32) -> Result<Vec<String>, Failure> {
     let mut wait = Wait::new(Duration::from_secs(seconds.into()));
     let shortest = ATTEMPT_TIME_MIN + Duration::from_secs(options.quiet_time.into());
