@@ -22,10 +22,8 @@ impl Totals {
         }
     }
 
-    pub(crate) fn assert_reached(&self, cases: &[&str]) {
-        for case in cases {
-            assert!(self.counts.contains_key(case), "no run has reached this case: {case}");
-        }
+    pub(crate) fn has_reached(&self, case: &str) -> bool {
+        self.counts.contains_key(case)
     }
 }
 

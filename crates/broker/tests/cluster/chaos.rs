@@ -144,6 +144,21 @@ fn run_seeds(from: u64, count: u64, scenario: impl Fn(u64) -> Scenario + Sync) -
     })
 }
 
+/// Runs the first `count` seeds, and as many again until all `cases` are reached. Any change of timing in a node moves
+/// the faults of a seed, so no fixed seeds keep reaching them.
+fn run_seeds_reaching(cases: &[&str], count: u64, scenario: impl Fn(u64) -> Scenario + Sync) {
+    const ROUNDS_MAX: u64 = 8;
+    let mut missing = cases.to_vec();
+    for round in 0..ROUNDS_MAX {
+        let totals = run_seeds(round * count, count, &scenario);
+        missing.retain(|case| !totals.has_reached(case));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no run has reached these cases: {missing:?}");
+}
+
 fn read(file: &Path) -> Scenario {
     let text = fs::read_to_string(file).unwrap();
     text.parse().unwrap_or_else(|error| panic!("{}: {error}", file.display()))
@@ -187,19 +202,19 @@ fn cluster_survives_random_faults_with_further_seeds() {
 #[test]
 fn tiered_topic_survives_random_faults() {
     let cases = ["remote reads", "remote reads from followers", "aborted remote records hidden", "searches by time"];
-    run_seeds(0, 6, tiering_scenario).assert_reached(&cases);
+    run_seeds_reaching(&cases, 6, tiering_scenario);
 }
 
 #[test]
 fn mirror_survives_random_faults() {
     let cases = ["planned stops", "forced stops", "reversals", "batches refused by a mirror", "gone: by compaction"];
-    run_seeds(0, 4, mirroring_scenario).assert_reached(&cases);
+    run_seeds_reaching(&cases, 4, mirroring_scenario);
 }
 
 #[test]
 fn damaged_replicas_are_repaired_after_random_faults() {
     let cases = ["repaired segments", "replicas damaged at their end", "replicas damaged before their end"];
-    run_seeds(0, 4, damage_scenario).assert_reached(&cases);
+    run_seeds_reaching(&cases, 4, damage_scenario);
 }
 
 #[test]
@@ -209,7 +224,7 @@ fn power_cuts_take_nothing_from_brokers_that_sync_each_write() {
 
 #[test]
 fn power_cuts_lock_no_application_out() {
-    run_seeds(0, 3, |seed| unsynced_scenario(seed, 1)).assert_reached(&["lost epochs"]);
+    run_seeds_reaching(&["lost epochs"], 3, |seed| unsynced_scenario(seed, 1));
 }
 
 /// The comment of each scenario says what it is for. Most have shown a fault.
