@@ -31,6 +31,8 @@ pub struct Effects<C: Coordinator> {
     pub may_be_split: bool,
     /// Whether the records get batches of their own, which are applied before the next input is decided.
     pub is_applied_first: bool,
+    /// Whether the records must be on the leader's disk before the replies are sent.
+    pub needs_flush: bool,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
     /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
@@ -60,6 +62,7 @@ impl<C: Coordinator> Default for Effects<C> {
             completions: Vec::new(),
             may_be_split: false,
             is_applied_first: false,
+            needs_flush: false,
             transaction: None,
             redundant_before: None,
             memory: Allowance::default(),
@@ -82,6 +85,12 @@ impl<C: Coordinator> Effects<C> {
     /// settled, so inputs that read it need no turn of their own.
     pub fn apply_before_next_input(&mut self) {
         self.is_applied_first = true;
+    }
+
+    /// Flushes the leader's log after the decision's records, whatever the topic's settings. The shard waits for the
+    /// disk meanwhile, so this is only for rare records that a power cut must not take.
+    pub fn flush(&mut self) {
+        self.needs_flush = true;
     }
 
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.

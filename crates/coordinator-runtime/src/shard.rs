@@ -117,6 +117,7 @@ struct Turn<C: Coordinator> {
     records: Vec<C::Record>,
     waiting: Vec<DeferredEvent<C>>,
     transaction: Option<TransactionalProducer>,
+    needs_flush: bool,
 }
 
 impl<C: Coordinator> Turn<C> {
@@ -125,7 +126,7 @@ impl<C: Coordinator> Turn<C> {
         if let Some(producer) = transaction {
             batch = batch.producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE).transactional();
         }
-        Self { batch, records: Vec::new(), waiting: Vec::new(), transaction }
+        Self { batch, records: Vec::new(), waiting: Vec::new(), transaction, needs_flush: false }
     }
 }
 
@@ -439,6 +440,7 @@ impl<C: Coordinator> Shard<C> {
         self.deferred.extend(self.effects.redundant_before.take().map(DeferredEvent::Deletion));
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
+        let needs_flush = std::mem::take(&mut self.effects.needs_flush);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
         // A batch has only one producer.
         let has_own_batch = std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
@@ -460,6 +462,7 @@ impl<C: Coordinator> Shard<C> {
             return;
         }
         self.turn.waiting.append(&mut self.deferred);
+        self.turn.needs_flush |= needs_flush;
         if alone || has_own_batch {
             // A failure is reported to the waiting callers.
             let _ = self.append_turn().await;
@@ -539,6 +542,13 @@ impl<C: Coordinator> Shard<C> {
                     return Err(error);
                 }
             }
+        }
+        if turn.needs_flush
+            && let Err(error) = self.options.logs.flush(self.options.led).await
+        {
+            let error = CoordinatorError::from(error);
+            self.fail(turn.waiting, error);
+            return Err(error);
         }
         self.wait_for_commit(turn.waiting);
         Ok(())

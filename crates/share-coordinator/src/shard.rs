@@ -17,6 +17,7 @@ use crate::records::{RecordValue, ShareRecord, ShareUpdate};
 use crate::state::{self, StoredState};
 use crate::{
     InitialState, ShareCoordinatorConfig, SharePartitionKey, ShareState, ShareStateError, StateSummary, StateUpdate,
+    UNINITIALIZED_START_OFFSET,
 };
 
 const TRUNCATION_RECHECK_DELAY: Duration = Duration::from_millis(500);
@@ -102,9 +103,24 @@ impl ShareShard {
             Operation::ReadSummary(responder) => answer(self.read_summary(&key), responder, effects),
         };
         if let Some(value) = value {
+            if self.sets_first_start_offset(&key, &value) {
+                // Any other record that a power cut takes only repeats jobs. Without this one, the group would start
+                // by `share.auto.offset.reset` again, and skip those that wait.
+                effects.flush();
+            }
             self.unapplied.insert(key.clone());
             effects.append(ShareRecord { key, value });
         }
+    }
+
+    fn sets_first_start_offset(&self, key: &SharePartitionKey, value: &RecordValue) -> bool {
+        let start_offset = match value {
+            RecordValue::Snapshot(snapshot) => snapshot.start_offset,
+            RecordValue::Update(update) => update.start_offset,
+            RecordValue::Tombstone => UNINITIALIZED_START_OFFSET,
+        };
+        let is_unset = |state: &StoredState| state.summary().start_offset == UNINITIALIZED_START_OFFSET;
+        start_offset != UNINITIALIZED_START_OFFSET && self.states.get(key).is_none_or(is_unset)
     }
 
     // The operations check their conditions in Kafka's order, which decides about the error if several fail.

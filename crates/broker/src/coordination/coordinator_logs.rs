@@ -214,6 +214,16 @@ impl PartitionLogs for CoordinatorLogs {
         })
     }
 
+    fn flush(&self, led: LedPartition) -> BoxFuture<'_, Result<(), LogAccessError>> {
+        Box::pin(async move {
+            let partition = self.led_partition(led)?;
+            let directory = Arc::clone(partition.directory());
+            let flushed = directory.pools().flushes.run(move || partition.flush_log());
+            let flushed = directory.unless_failed(flushed).await.ok_or(LogAccessError::NotLeader)?;
+            flushed.map_err(|error| LogAccessError::Storage(error.to_string()))
+        })
+    }
+
     fn led_since(&self, partition: i32) -> Option<i32> {
         self.partition(partition).ok()?.leading_since().map(|epoch| epoch.0)
     }

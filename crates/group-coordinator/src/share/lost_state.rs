@@ -1,5 +1,6 @@
 //! Gives share partitions their state again if a power cut has taken it from the share coordinator, but has left the
-//! group's record that they are initialized. Their leaders would otherwise refuse the group's fetches for good.
+//! group's record that they are initialized. Their leaders would otherwise refuse the group's fetches for good. The
+//! share coordinator syncs a first start offset, so the group has usually received no job from such a partition.
 //!
 //! A coordinator cannot know whether that has happened, so it checks each loaded group once, when a member is active.
 
