@@ -1,4 +1,4 @@
-//! Finds a retried batch that the state of its producer has lost.
+//! Recognizes a retried batch by the stored one, where the state of its producer is not enough.
 //!
 //! A snapshot has only the last batch of each producer. That is usually enough for Kafka, which answers a request
 //! before it reads the next. Here, five batches may be in the log without an acknowledgement. If their retries were out
@@ -6,9 +6,12 @@
 
 use std::io;
 
-use dohle_model::Offset;
-use dohle_protocol::record_batch::BatchHeader;
+use bytes::Bytes;
+use dohle_model::{LeaderEpoch, Offset};
+use dohle_protocol::record_batch::{BatchHeader, Record, records_within};
+use dohle_protocol::validation::ValidatedBatch;
 
+use crate::Waiting;
 use crate::batch_walk::SWEEP_BYTES;
 use crate::partition_log::PartitionLog;
 use crate::producer_state::BATCHES_REMEMBERED;
@@ -19,8 +22,29 @@ const SEARCHED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const FIRST_STEP: i64 = 16;
 /// A step is read to its end, however large its records turn out to be.
 const STEP_MAX: i64 = 16 * 1024;
+/// The memory for the records of each of two batches that are compared.
+const COMPARED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 impl PartitionLog {
+    /// Whether `batch` repeats the batch at `offset`, which has the same producer, epoch and sequences. Blocks.
+    ///
+    /// A coordinator that has lost the end of its log in a power cut can give an epoch out twice, and the first holder
+    /// may have left a transaction open here. Only the records tell the two apart. In doubt the answer is no, which
+    /// costs the producer an abort instead of its records.
+    pub(crate) fn is_retry(&self, batch: &ValidatedBatch, offset: Offset, leader_epoch: LeaderEpoch) -> bool {
+        let end = self.reader.log_end_offset();
+        // No power cut of all replicas has come between two batches of one leader epoch.
+        if !batch.header.is_transactional()
+            || offset >= end
+            || self.reader.leader_epoch_at(offset) == Some(leader_epoch)
+        {
+            return true;
+        }
+        let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else { return false };
+        let stored = slice.file.read_region(slice.position, slice.size_bytes);
+        stored.is_ok_and(|stored| have_same_records(&stored.into(), &batch.bytes))
+    }
+
     /// Returns the header of the stored batch that `header` repeats, if a snapshot has left it out. Blocks.
     pub(crate) fn search_duplicate(&self, header: &BatchHeader) -> io::Result<Option<BatchHeader>> {
         let Some(mut end) = self.producers.forgotten_before(header) else { return Ok(None) };
@@ -48,4 +72,17 @@ impl PartitionLog {
         }
         Ok(None)
     }
+}
+
+/// Whether two batches have the same keys, values and headers. Some clients give a retry new timestamps.
+fn have_same_records(one: &Bytes, other: &Bytes) -> bool {
+    if one.get(BatchHeader::SIZE_BYTES..) == other.get(BatchHeader::SIZE_BYTES..) {
+        return true;
+    }
+    let (Ok(one), Ok(other)) = (records_within(one, COMPARED_BYTES_MAX), records_within(other, COMPARED_BYTES_MAX))
+    else {
+        return false;
+    };
+    let content = |record: Record| (record.key, record.value, record.headers);
+    one.into_iter().map(content).eq(other.into_iter().map(content))
 }

@@ -82,7 +82,7 @@ impl VerificationStates {
             TransactionCheck::Verified(number) => {
                 verification.is_some_and(|verification| verification.number == number)
             }
-            TransactionCheck::IsOpen | TransactionCheck::HasNewEpoch => false,
+            TransactionCheck::IsOpen | TransactionCheck::IsOpenAndAdded | TransactionCheck::HasNewEpoch => false,
         };
         if !may_begin && !producers.has_open_transaction(header) {
             if batch.transaction == TransactionCheck::Verified(REFUSED) {

@@ -98,6 +98,8 @@ pub enum TransactionCheck {
     /// The producer's transaction is already open in the partition.
     #[default]
     IsOpen,
+    /// Like [`Self::IsOpen`], but the coordinator has also added the partition to the transaction that it knows.
+    IsOpenAndAdded,
     /// The coordinator has confirmed that the partition belongs to the transaction. The number is that of the
     /// verification, which must still be the latest one (KIP-890).
     Verified(u32),

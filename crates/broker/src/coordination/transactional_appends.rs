@@ -83,7 +83,7 @@ impl TransactionalRequest {
 }
 
 fn is_verification(check: TransactionCheck) -> bool {
-    matches!(check, TransactionCheck::Verified(_))
+    matches!(check, TransactionCheck::Verified(_) | TransactionCheck::IsOpenAndAdded)
 }
 
 #[cfg(test)]

@@ -4,15 +4,13 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::Duration;
 
 use dohle_client::Admin;
-use dohle_client::admin::ProducerState;
+use dohle_client::admin::{ProducerState, TransactionFilter};
 use dohle_model::Uuid;
 use dohle_protocol::ErrorCode;
 use futures_util::future::join_all;
 use tokio::join;
-use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::finding::Role;
@@ -187,12 +185,9 @@ async fn restart(site: &Site<'_>, admin: &Admin, (id, versions): (&str, Versions
         site.count("lost epochs of an older client", is_behind && versions.add.is_some());
         let ends = join_all(PARTITIONS.map(|partition| end_of(site, partition))).await;
         match pay(site, &mut producer, &PARTITIONS, id, Some(1)).await {
-            // It has the epoch of a forgotten instance whose first transaction is open, and nothing tells them apart.
-            Ok(offsets) if offsets.iter().zip(ends).any(|(offset, end)| *offset < end) => {
-                site.count("first batches taken for those of a forgotten instance", 1);
-                errors.push(ErrorCode::DuplicateSequenceNumber);
-            }
-            Ok(_) => {
+            Ok(offsets) => {
+                let is_written = offsets.iter().zip(ends).all(|(offset, end)| *offset >= end);
+                assert!(is_written, "the batches of {id} have passed for those of a forgotten instance: {offsets:?}");
                 let cases = ["no restart", "one restart", "two restarts", "three restarts"];
                 return site.count(cases[errors.len()], 1);
             }
@@ -205,7 +200,8 @@ async fn restart(site: &Site<'_>, admin: &Admin, (id, versions): (&str, Versions
 /// Does what `kafka-transactions find-hanging` and `abort` do.
 async fn abort_hanging_transactions(site: &Site<'_>, admin: &Admin) {
     // A transaction whose markers are on their way would be counted, too.
-    sleep(Duration::from_secs(1)).await;
+    let listed = async || until(async || admin.list_transactions(&TransactionFilter::default()).await).await;
+    wait_for(listed, |listed| !listed.iter().any(|it| it.state.starts_with("Prepare"))).await;
     let find = async || admin.find_hanging_transactions(producers(site, admin).await, i64::MAX).await;
     for (partition, producer) in until(find).await {
         site.count(if partition.0 == PAYMENTS { "hanging transactions" } else { "hanging offsets" }, 1);

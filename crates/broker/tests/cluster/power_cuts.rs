@@ -215,3 +215,63 @@ fn instance_with_the_epoch_of_a_forgotten_one_loses_no_record() {
         case().assert_committed(site, &[1, 2, 4]).await;
     });
 }
+
+/// Returns an instance with the epoch of one that has written `number` in a transaction that the coordinator has lost.
+async fn twin_of_open_transaction(site: &Site<'_>, case: &Case, number: i64) -> Producer {
+    let kept_end = end_of(site, STATE).await;
+    let mut forgotten = case.start(site).await;
+    case.write(site, &mut forgotten, number).await.unwrap();
+    lose_from(site, STATE, kept_end).await;
+    let twin = case.start(site).await;
+    assert_eq!((twin.id, twin.epoch), (forgotten.id, forgotten.epoch), "{}", case.id);
+    twin
+}
+
+#[test]
+fn other_records_do_not_pass_for_those_of_a_forgotten_open_transaction() {
+    simulate_one(7, ONE, async |site| {
+        let cases: Vec<_> = Case::all().into_iter().filter(|case| case.partition == ELSEWHERE).collect();
+        prepare(site, &cases).await;
+        for case in &cases {
+            case.assert_committed(site, &[1]).await;
+            let (mut twin, value) = (twin_of_open_transaction(site, case, 2).await, format!("{} 3", case.id));
+            let sent = persist(async || site.send_in_transaction(&mut twin, ELSEWHERE, &[&value]).await).await;
+            assert_eq!(sent, Err(ErrorCode::OutOfOrderSequenceNumber), "{}", case.id);
+            case.commit(site, 4).await;
+            case.assert_committed(site, &[1, 4]).await;
+        }
+    });
+}
+
+#[test]
+fn instance_that_repeats_a_forgotten_open_transaction_commits_it() {
+    simulate_one(8, ONE, async |site| {
+        let cases = Case::all();
+        prepare(site, &cases).await;
+        for case in &cases {
+            case.assert_committed(site, &[1]).await;
+            let mut twin = twin_of_open_transaction(site, case, 2).await;
+            case.write(site, &mut twin, 2).await.unwrap();
+            let ended = persist(async || site.end_transaction(&mut twin, true).await).await;
+            assert_eq!(ended, Ok(()), "{}", case.id);
+            case.assert_committed(site, &[1, 2]).await;
+        }
+    });
+}
+
+#[test]
+fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
+    simulate_one(9, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        // A power cut leaves unsynced writes intact now and then.
+        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
+            wait_for_new_job(site, group).await;
+            site.write((JOBS, 0), &["waiting"]).await;
+            let waiting = end_of(site, (JOBS, 0)).await - 1;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            wait_for_job(site, group, waiting).await;
+        }
+    });
+}
