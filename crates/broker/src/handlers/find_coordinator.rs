@@ -1,11 +1,16 @@
 //! FindCoordinator (API key 10): finds the coordinator of a group, a transactional id or a share partition (KIP-98,
 //! KIP-699, KIP-932).
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use dohle_metadata::Image;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::find_coordinator_response::Coordinator;
 use dohle_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use dohle_security::Operation;
 use dohle_share_coordinator::SharePartitionKey;
+use tokio::time::timeout;
 
 use super::{Answer, INVALID_REQUEST, RequestContext};
 use crate::authorization::access::{Access, message};
@@ -58,13 +63,17 @@ const FOUND: &str = "NONE";
 /// Kafka's message if there is no coordinator, in versions with a single key.
 const NOT_AVAILABLE: &str = "The coordinator is not available.";
 
+/// How long a request waits while this broker opens the logs of a new `__consumer_offsets`.
+const OPENING_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// Returns the leader of each key's partition in the coordinator's topic. Creates the topic on first use.
 pub(crate) async fn handle(
     context: &RequestContext<'_>,
     request: FindCoordinatorRequest,
 ) -> Answer<FindCoordinatorResponse> {
+    let image = &image_for(context, request.key_type).await;
     if context.header.api_version < SEVERAL_FROM {
-        let found = find(context, request.key, request.key_type);
+        let found = find(context, image, request.key, request.key_type);
         let message = match ErrorCode::from_code(found.error_code) {
             Some(ErrorCode::None) => FOUND.to_owned(),
             Some(ErrorCode::CoordinatorNotAvailable) => NOT_AVAILABLE.to_owned(),
@@ -80,12 +89,29 @@ pub(crate) async fn handle(
             ..FindCoordinatorResponse::default()
         });
     }
-    let coordinators = request.coordinator_keys.into_iter().map(|key| find(context, key, request.key_type)).collect();
+    let keys = request.coordinator_keys.into_iter();
+    let coordinators = keys.map(|key| find(context, image, key, request.key_type)).collect();
     Answer::Now(FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() })
 }
 
+/// Returns the metadata for the answer. If the topic of the groups has just been created, waits until it is served.
+///
+/// A transactional producer of librdkafka asks for the coordinator of a group only three times, within 0.3 seconds, and
+/// then hangs. Opening the logs of 50 partitions often takes longer.
+async fn image_for(context: &RequestContext<'_>, key_type: i8) -> Arc<Image> {
+    if key_type == GROUP && context.image.topic(CONSUMER_OFFSETS).is_none() {
+        let newest = context.broker.controller.image();
+        if newest.topic(CONSUMER_OFFSETS).is_some() {
+            // After a timeout, the client learns that no coordinator is available.
+            let _ = timeout(OPENING_TIME_MAX, context.broker.published.wait_for(newest.metadata_offset())).await;
+            return context.broker.image.load_full();
+        }
+    }
+    Arc::clone(&context.image)
+}
+
 /// Returns the result as in versions with several keys, where most results have no message.
-fn find(context: &RequestContext<'_>, key: String, key_type: i8) -> Coordinator {
+fn find(context: &RequestContext<'_>, image: &Image, key: String, key_type: i8) -> Coordinator {
     let refuse = |key: String, error: ErrorCode, message: &str| Coordinator {
         key,
         node_id: -1,
@@ -105,14 +131,14 @@ fn find(context: &RequestContext<'_>, key: String, key_type: i8) -> Coordinator 
         },
         _ => return refuse(key, ErrorCode::InvalidRequest, INVALID_REQUEST),
     };
-    let Some(topic) = context.image.topic(name) else {
+    let Some(topic) = image.topic(name) else {
         context.broker.topic_creation.create_in_background(&[name.into()], None);
         return refuse(key, ErrorCode::CoordinatorNotAvailable, "");
     };
     let endpoint = topic
         .partition(dohle_model::PartitionIndex(partition))
         .and_then(|partition| context.leader_of(partition))
-        .and_then(|leader| context.image.broker(leader))
+        .and_then(|leader| image.broker(leader))
         .and_then(|broker| Some((broker.id, context.endpoint_of(broker)?)));
     match endpoint {
         Some((id, (host, port))) => Coordinator {

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::replication::{TOPIC, create_topic};
+use crate::slow_disks::Pace;
 use crate::throttling::reassign;
 use crate::world::{Cluster, connect};
 
@@ -59,6 +60,27 @@ async fn commit_first(client: &mut Client) {
         }
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+#[test]
+fn first_group_finds_its_coordinator_in_the_three_attempts_of_librdkafka_although_a_disk_is_slow() {
+    let mut cluster = Cluster::with_settings(1, 3, "offsets.topic.num.partitions=50\n");
+    cluster.start(&[1, 2, 3]);
+    cluster
+        .set_pace(2, Pace { sync: Duration::from_millis(20), operation: Duration::from_millis(3), ..Pace::default() });
+    let network = Arc::clone(&cluster.network);
+    cluster.run(async move {
+        let mut client = connect(&network, 2).await.unwrap();
+        let started = Instant::now();
+        let mut answers = Vec::new();
+        for backoff_ms in [0, 100, 200] {
+            sleep(Duration::from_millis(backoff_ms)).await;
+            answers.push(client.find_coordinator(GROUP).await.unwrap());
+        }
+        assert_eq!(answers[0], Err(ErrorCode::CoordinatorNotAvailable.code()), "as in Kafka");
+        assert!(answers[2].is_ok(), "{answers:?}");
+        assert!(started.elapsed() > Duration::from_millis(500), "the disk was too fast for this test");
+    });
 }
 
 #[test]
