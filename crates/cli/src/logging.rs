@@ -21,6 +21,8 @@ use crate::log_queue;
 const VARIABLE: &str = "DOHLE_LOG";
 /// Sets the format: `text` or `json`, with one object per line.
 const FORMAT_VARIABLE: &str = "DOHLE_LOG_FORMAT";
+/// The logger of the lines for which other programs wait. `DOHLE_LOG` does not hide them.
+pub(crate) const AWAITED: &str = "dohle::server::started";
 
 /// The crates that log. They are loggers from the start; their modules become loggers when they first log something.
 const CRATES: [&str; 25] = [
@@ -62,7 +64,7 @@ pub(crate) fn start() -> anyhow::Result<Arc<dyn Loggers>> {
     let directives = if directives.is_empty() { "info,openraft=error".to_owned() } else { directives };
     EnvFilter::try_new(&directives).with_context(|| format!("{VARIABLE}={directives}"))?;
     let levels = LogLevels::of_directives(&directives);
-    let filter = EnvFilter::try_new(levels.directives())?;
+    let filter = EnvFilter::try_new(format!("{},{AWAITED}=info", levels.directives()))?;
     let is_json = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().to_ascii_lowercase().as_str() {
         "" | "text" => false,
         "json" => true,

@@ -232,9 +232,9 @@ fn announce(config: &ServerConfig, cluster_id: &str, node: &Node, started: Insta
     );
     // Set in the container image. Whatever starts containers in the place of Kafka's waits for one of these lines.
     if std::env::var_os("DOHLE_LOG_AS_KAFKA").is_some_and(|value| !value.is_empty()) {
-        tracing::info!("Transitioning from RECOVERY to RUNNING");
-        tracing::info!("Kafka Server started");
-        tracing::info!("[KafkaServer id={}] started", config.node_id);
+        tracing::info!(target: logging::AWAITED, "Transitioning from RECOVERY to RUNNING");
+        tracing::info!(target: logging::AWAITED, "Kafka Server started");
+        tracing::info!(target: logging::AWAITED, "[KafkaServer id={}] started", config.node_id);
     }
 }
 
