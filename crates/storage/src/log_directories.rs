@@ -139,6 +139,13 @@ pub fn settle(
     }
     for path in &new {
         if !may_format || has_metadata || !is_unused(disk, path, paths.len() == 1)? {
+            // `./data` is often a project's own folder, which the user must not be told to format.
+            if may_format && !has_metadata && paths.len() == 1 {
+                bail!(
+                    "No `meta.properties` found in {}, which holds other files: name a new or empty folder with --data",
+                    path.display()
+                );
+            }
             let error = LogDirectoryError::NotFormatted((*path).clone());
             if new.len() == paths.len() {
                 return Err(error.into());
@@ -381,5 +388,14 @@ mod tests {
             disk.replace_file(&only.metadata_log_dir.join(name), b"").unwrap();
             assert_eq!(settle(&disk), may_be_formatted, "{name}");
         }
+    }
+
+    #[test]
+    fn start_without_a_configuration_file_advises_another_folder_for_one_with_other_files() {
+        let (disk, config) = (SimulatedDisk::new(1), ServerConfig::zero_config(None).unwrap());
+        disk.create_directories(&config.metadata_log_dir).unwrap();
+        disk.replace_file(&config.metadata_log_dir.join("users.csv"), b"").unwrap();
+        let error = settle(disk, &SeededRandomness::new(3), &config, true).unwrap_err().to_string();
+        assert!(error.ends_with("name a new or empty folder with --data"), "{error}");
     }
 }
