@@ -218,6 +218,7 @@ fn fill_and_drain(server: Server<'_>) -> Result<()> {
     scene.call("drain 3 --unregister")?;
     scene.has_voters(2)?;
     until(&scene.line("kafka-cluster list-endpoints --include-fenced-brokers"), |lines| lines.len() == 3)?;
+    scene.refuses("secure", "drain 3 --cancel --timeout 0", "No broker 3 is registered")?;
     // It comes back with its cordon.
     scene.cluster.nodes.start(3)?;
     scene.says("rebalance", "Broker 3 is cordoned")?;

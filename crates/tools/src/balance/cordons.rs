@@ -56,6 +56,14 @@ pub(super) async fn set(admin: &Admin, ids: &BTreeSet<i32>, survey: &Survey) -> 
     Ok(())
 }
 
+/// Such an id may be a typing error. It is no reason to fail, because a removed broker registers anew when it returns.
+async fn name_unregistered(admin: &Admin, ids: &BTreeSet<i32>) {
+    let Ok(cluster) = admin.describe_cluster_with_fenced_brokers().await else { return };
+    for id in ids - &cluster.nodes.iter().map(|node| node.id).collect() {
+        say(format!("No broker {id} is registered. Check the id, unless that broker is about to return."));
+    }
+}
+
 /// Lifts the cordons that a drain sets, each as soon as its broker is up. Cordons of single directories stay.
 pub(super) async fn lift(
     admin: &Admin,
@@ -79,10 +87,14 @@ pub(super) async fn lift(
             }
             left.remove(&id);
         }
-        let down = listed(&left, ", ");
         if left.is_empty() {
             return Ok(());
-        } else if is_dry_run || began.elapsed() >= timeout {
+        }
+        let down = listed(&left, ", ");
+        if !has_said_why {
+            name_unregistered(admin, &left).await;
+        }
+        if is_dry_run || began.elapsed() >= timeout {
             return Err(Failure::text(format!(
                 "Only a running broker can lift its cordon, and these are not up: {down}."
             )));
