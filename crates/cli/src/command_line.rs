@@ -288,6 +288,18 @@ mod tests {
     }
 
     #[test]
+    fn every_command_refuses_dry_run_together_with_yes() {
+        let mut commands = vec![CommandLine::command()];
+        while let Some(command) = commands.pop() {
+            let option = |name| command.get_arguments().find(|option| option.get_long() == Some(name));
+            if let (Some(dry_run), Some(yes)) = (option("dry-run"), option("yes")) {
+                assert!(command.get_arg_conflicts_with(dry_run).contains(&yes), "{}", command.get_name());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+    }
+
+    #[test]
     fn kafkas_short_options_are_accepted() {
         let line =
             ["dohle", "storage", "format", "-t", "a", "-c", "f", "-g", "-s", "-r", "4.3", "-f", "metadata.version=30"];

@@ -195,7 +195,7 @@ pub(super) struct AlterOptions {
     #[arg(long, short)]
     pub(super) yes: bool,
     /// Only show what would happen
-    #[arg(long)]
+    #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,
 }
 
@@ -208,7 +208,7 @@ pub(super) struct ReverseOptions {
     #[arg(long, short, visible_alias = "truncate")]
     pub(super) yes: bool,
     /// Only print the plan
-    #[arg(long)]
+    #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,
 
     /// Take the other cluster's retention, and delete the older records that it has deleted
@@ -284,7 +284,7 @@ pub(super) struct RecoverOptions {
     #[arg(long, short, visible_alias = "truncate")]
     pub(super) yes: bool,
     /// Only print the plan
-    #[arg(long)]
+    #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,
 }
 
