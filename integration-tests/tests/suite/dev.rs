@@ -195,6 +195,8 @@ fn named_folder_is_kept(folder: &Path) -> Result<()> {
     dev.stop()?;
     fs::remove_dir_all(folder.join("node-2"))?;
     ensure!(run(folder, "--data . -- true")?.text().contains("node-2 is missing"));
+    fs::create_dir(folder.join("node-2"))?;
+    ensure!(run(folder, "--data . -- true")?.text().contains("node-2 is missing, or has lost its files"));
     ensure!(fs::read(folder.join("notes"))? == b"mine");
     Ok(())
 }
@@ -207,6 +209,7 @@ fn mistakes_are_named(folder: &Path) -> Result<()> {
         ("--topic a:retention=1", "retention"),
         ("--override num.partitions=many", "num.partitions"),
         ("--override log.dirs=/", "see --data"),
+        ("--override authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users"),
         ("true", "put '--' before a command"),
     ] {
         let finished = run(folder, &format!("{arguments} -- echo started"))?;

@@ -9,6 +9,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 __all__ = ["BINARY", "Cluster", "DohleError", "start"]
@@ -102,7 +103,9 @@ class Cluster:
             for raw in messages:
                 line = raw.decode(errors="replace")
                 self._messages.append(line)
-                sys.stderr.write(line)
+                # A test may have closed the stream with which it has captured the output.
+                with suppress(OSError, ValueError):
+                    sys.stderr.write(line)
 
 
 def start(

@@ -35,6 +35,7 @@ impl<'a> DevCluster<'a> {
             let properties = self.layout.properties(id, &log_dir)?;
             // The nodes do not get the properties of the console, so they could not report a misspelt one.
             let (config, warnings) = layout::resolve(self.layout.overrides.iter().chain(&properties))?;
+            layout::check_access(&config)?;
             warnings.iter().filter(|_| id == 1).for_each(|warning| say(warning));
             if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
                 empty_directories::format_as(&config, &self.folder.cluster_id, None, Voters::Static)?;

@@ -111,15 +111,16 @@ fn node_folder(parent: &Path, id: u8) -> PathBuf {
     parent.join(format!("node-{id}"))
 }
 
-/// Refuses a cluster that has run, and has lost a node's folder. Its partitions might wait for an operator's election.
+/// Refuses a cluster that has run, and has lost a node's data. Its partitions might wait for an operator's election.
 fn check_complete(folder: &Path, node_count: u8) -> anyhow::Result<()> {
     let paths: Vec<_> = (1..=node_count).map(|id| node_folder(folder, id)).collect();
     let has_partitions = |path: &PathBuf| {
         LiveDisk.list(path).is_ok_and(|entries| entries.iter().any(|it| it.name.starts_with("__consumer_offsets-")))
     };
-    match paths.iter().find(|path| matches!(LiveDisk.facts(path), Ok(None))) {
+    match paths.iter().find(|path| matches!(LiveDisk.facts(&path.join("meta.properties")), Ok(None))) {
         Some(missing) if paths.iter().any(has_partitions) => {
-            bail!("--data: {} is missing: put it back, or begin anew with another folder", missing.display())
+            let missing = missing.display();
+            bail!("--data: {missing} is missing, or has lost its files: put it back, or begin anew with another folder")
         }
         _ => Ok(()),
     }

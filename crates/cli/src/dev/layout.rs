@@ -137,6 +137,20 @@ pub(super) fn read_overrides(overrides: &[String]) -> anyhow::Result<Settings> {
     Ok(settings)
 }
 
+/// Refuses an authorizer that would keep out the nodes and `dohle dev` itself, so that the cluster never gets ready.
+pub(super) fn check_access(config: &ServerConfig) -> anyhow::Result<()> {
+    let is_anonymous = |(kind, name): &(String, String)| kind == "User" && name == "ANONYMOUS";
+    let is_open = config.authorizer().is_none_or(|authorizer| {
+        authorizer.allow_everyone_if_no_acl_found || authorizer.super_users.iter().any(is_anonymous)
+    });
+    ensure!(
+        is_open,
+        "--override: all nodes and clients of dohle dev are User:ANONYMOUS, whom this authorizer keeps out: also set \
+         allow.everyone.if.no.acl.found=true, or super.users=User:ANONYMOUS"
+    );
+    Ok(())
+}
+
 /// The configuration that a node reads from `properties`, and warnings about settings without effect.
 pub(super) fn resolve<'a>(
     properties: impl IntoIterator<Item = &'a String>,
@@ -169,6 +183,18 @@ mod tests {
                 (last.offsets_topic_replication_factor, last.transaction_state_log_min_isr),
                 (replicas, min_isr)
             );
+        }
+    }
+
+    #[test]
+    fn authorizer_must_let_the_anonymous_nodes_in() {
+        let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        for (setting, is_accepted) in [
+            ("super.users=User:admin", false),
+            ("super.users=User:admin;User:ANONYMOUS", true),
+            ("allow.everyone.if.no.acl.found=true", true),
+        ] {
+            assert_eq!(check_access(&config(3, 1, &[authorizer, setting])).is_ok(), is_accepted, "{setting}");
         }
     }
 
