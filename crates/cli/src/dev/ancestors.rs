@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, getpgrp, test_kill_process};
+use rustix::process::{Pid, test_kill_process};
 
 /// What is known about a living process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +31,10 @@ impl Ancestors {
     /// A job that ignores SIGHUP, as under `nohup`, is meant to outlast whatever has started it.
     pub(super) fn find(ignores_hangup: bool) -> Self {
         let parent = parent_id();
-        let further =
-            if ignores_hangup { Vec::new() } else { above(parent.cast_signed(), getpgrp().as_raw_pid(), facts_of) };
+        // In a sandbox, the group may be 0 because its leader is in another namespace, and `getpgrp` of rustix assumes
+        // that it never is.
+        let own = if ignores_hangup { None } else { facts_of(std::process::id().cast_signed()) };
+        let further = own.map_or_else(Vec::new, |own| above(parent.cast_signed(), own.group, facts_of));
         Self { parent: Some(parent).filter(|_| !is_adopted()), further }
     }
 
