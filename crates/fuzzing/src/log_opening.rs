@@ -48,6 +48,7 @@ pub fn run(data: &[u8]) {
         producer_id_expiration_ms: i64::MAX,
         has_current_segments: false,
         has_other_replicas: false,
+        leader_epoch: None,
         producer_budget: None,
         now_ms: 0,
     }) else {

@@ -452,6 +452,15 @@ impl LogLoader<'_> {
         Ok((segment, recovered))
     }
 
+    /// The recovered epochs, without those that are above the next one or the partition's. No checksum covers the epoch
+    /// of a batch. With one that damage has raised, this log would pass for the best, and list no further epoch.
+    fn credible_epochs(&self) -> impl Iterator<Item = (i32, i64)> {
+        let current = self.options.leader_epoch.map_or(i32::MAX, |epoch| epoch.0);
+        let found = &self.recovered_epochs;
+        let bounds = found.iter().skip(1).map(move |(next, _)| current.min(*next)).chain([current]);
+        found.iter().zip(bounds).filter(|((epoch, _), bound)| epoch <= bound).map(|(entry, _)| *entry)
+    }
+
     fn load_epochs(&self, segments: &[Arc<Segment>], start: Offset, end: Offset) -> io::Result<LeaderEpochs> {
         let disk = Arc::clone(&self.folder.disk);
         let mut epochs = match LeaderEpochs::open(Arc::clone(&disk), &self.folder.path) {
@@ -475,7 +484,7 @@ impl LogLoader<'_> {
         } else {
             // Remove the epochs of missing batches, so that they do not conflict with those of existing ones.
             epochs.truncate_to(end)?;
-            found.extend(self.recovered_epochs.iter().copied().filter(|(epoch, _)| *epoch >= 0));
+            found.extend(self.credible_epochs());
         }
         for (epoch, offset) in found {
             epochs.assign(LeaderEpoch(epoch), Offset(offset))?;

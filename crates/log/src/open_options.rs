@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_model::{Offset, TopicId, TopicPartition};
+use dohle_model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use dohle_seams::Disk;
 
 use crate::open_files::OpenFiles;
@@ -38,6 +38,8 @@ pub struct OpenOptions {
     pub has_current_segments: bool,
     /// Whether another replica may have the oldest segments if they are missing here.
     pub has_other_replicas: bool,
+    /// The leader epoch of the partition, if it is known. No batch has a later one, unless it is damaged.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// How long the state of an idle producer is kept, in milliseconds.
     pub producer_id_expiration_ms: i64,
     /// The memory that the logs of the node share for the state of their producers. `None` if it has no limit.

@@ -88,6 +88,7 @@ impl PartitionLog {
             clean_shutdown: true,
             has_current_segments: false,
             has_other_replicas: false,
+            leader_epoch: None,
             producer_id_expiration_ms: self.producer_id_expiration_ms,
             producer_budget: self.account.as_ref().map(|account| account.budget()),
             now_ms,

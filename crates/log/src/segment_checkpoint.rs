@@ -17,7 +17,7 @@ use crate::partition_log::PartitionLog;
 use crate::segment::Segment;
 use crate::waiting::Waiting;
 
-const FILE_NAME: &str = "segment-checkpoint";
+pub(crate) const FILE_NAME: &str = "segment-checkpoint";
 
 /// What a segment had when it was synced. One that was active then may have grown since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

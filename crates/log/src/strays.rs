@@ -11,6 +11,7 @@ use crate::folder::base_offset_of;
 use crate::leader_epochs::LeaderEpochs;
 use crate::log_directory::LogDirectory;
 use crate::partition_metadata::{self, PartitionMetadata};
+use crate::segment_checkpoint;
 
 /// The suffix of folders that neither Apache Kafka nor an earlier release uses or deletes.
 pub(crate) const STRAY: &str = "stray";
@@ -65,6 +66,11 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error. The stray folder may have the new `metadata` then.
     pub fn restore(&self, stray: &Path, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
+        // The log directory vouches only for the lists of the logs that it has opened.
+        match self.disk.remove_file(&stray.join(segment_checkpoint::FILE_NAME)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
         partition_metadata::write(&*self.disk, stray, metadata)?;
         self.adopt(stray, partition)?;
         self.sync_names()

@@ -59,6 +59,7 @@ pub(crate) struct Repairs {
     /// The replicas with known damage.
     damaged: Mutex<BTreeMap<PartitionKey, (Weak<Partition>, Diagnosis)>>,
     has_new_damage: Notify,
+    doubted_epochs: Mutex<BTreeMap<PartitionKey, checking::DoubtedEpoch>>,
     /// The checks that do not wait for their turn. The first one is under way.
     requested: Mutex<VecDeque<CheckRequest>>,
     has_request: Notify,

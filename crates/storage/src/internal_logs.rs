@@ -37,6 +37,7 @@ pub(crate) fn open(
         producer_id_expiration_ms: i64::from(config.producer_id_expiration_ms),
         has_current_segments: false,
         has_other_replicas: false,
+        leader_epoch: None,
         producer_budget: None,
         now_ms: LiveClock.now_ms(),
     });

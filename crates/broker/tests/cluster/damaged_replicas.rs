@@ -1,12 +1,15 @@
 //! While one replica has a committed record intact, damage to the others does not destroy it.
 
+use std::path::Path;
 use std::time::Duration;
 
 use dohle_log::batch_headers;
 use dohle_protocol::ErrorCode;
 use dohle_seams::Disk;
+use dohle_seams::simulated::SeededRandomness;
 use tokio::time::sleep;
 
+use crate::recovery::rebuild_quorum;
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, Settings, UNCLEAN};
 use crate::site::{Layout, ONE, Partition, Site, simulate_one, simulate_with_bucket, until, wait_for};
@@ -168,6 +171,74 @@ fn without_eligible_replicas_a_power_cut_that_empties_all_logs_needs_no_operator
         }
         site.write(EVENTS, &["k"]).await;
         assert_whole(site, &["k"]).await;
+    });
+}
+
+/// All replicas crash, and the one that has missed a record is damaged meanwhile.
+fn crash_with_stale_replica(damage: impl Fn(&Site<'_>)) {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[]).await;
+        site.write(EVENTS, &["k", "l"]).await;
+        site.kill(2);
+        site.write(EVENTS, &["m"]).await;
+        site.kill(3);
+        site.kill(4);
+        damage(site);
+        for node in REPLICAS {
+            site.start(node).await;
+        }
+        site.write(EVENTS, &["n"]).await;
+        site.check_now(2, TOPIC).await;
+        assert_whole(site, &[&VALUES[..], &["k", "l", "m", "n"]].concat()).await;
+    });
+}
+
+#[test]
+fn raised_epoch_of_an_unsynced_batch_wins_no_election() {
+    for offset in [9, 10, 11] {
+        crash_with_stale_replica(|site| site.wound_at(2, EVENTS, offset, Wound::Flip(14)));
+    }
+}
+
+#[test]
+fn raised_epoch_in_the_checkpoint_wins_no_election() {
+    crash_with_stale_replica(|site| {
+        let (disk, path) = (site.world().disk(2).clone(), Path::new("/data/events-0/leader-epoch-checkpoint"));
+        let mut text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
+        let last_line = text.trim_end().rfind('\n').unwrap() + 1;
+        text.insert(last_line, '9');
+        disk.replace_file(path, text.as_bytes()).unwrap();
+    });
+}
+
+/// Stops all nodes, damages their copies as a bad backup would, and rebuilds the quorum.
+async fn restore_with(site: &Site<'_>, wounds: &[(u8, i64, Wound)]) {
+    for node in site.nodes().rev() {
+        site.stop(node).await;
+    }
+    for &(node, offset, wound) in wounds {
+        site.wound_at(node, EVENTS, offset, wound);
+    }
+    rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+    site.start_all().await;
+}
+
+#[test]
+fn segments_that_a_restored_backup_lacks_are_repaired() {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[]).await;
+        restore_with(site, &[(2, 0, Wound::LostSegment), (3, 4, Wound::LostSegment), (4, 9, Wound::LostFile)]).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
+fn rebuilt_quorum_elects_a_leader_although_all_replicas_have_lost_their_ends() {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[]).await;
+        restore_with(site, &[(2, 7, Wound::LostSegment), (2, 9, Wound::LostFile), (3, 9, FLIP), (4, 9, FLIP)]).await;
+        site.write(EVENTS, &["k"]).await;
+        assert_eq!(site.read(EVENTS).await.values(), [&VALUES[..9], &["k"]].concat());
     });
 }
 
@@ -526,6 +597,35 @@ fn clock_that_is_behind_writes_no_timestamp_that_expires_after_its_correction() 
             assert_eq!(site.offset("readers", EVENTS).await, i64::from(node));
         }
         assert_eq!(site.read(EVENTS).await.values(), VALUES);
+    });
+}
+
+#[test]
+fn clock_that_is_ahead_compacts_no_young_record() {
+    simulate_one(9, FOUR, async |site| {
+        let lag = ("min.compaction.lag.ms", "86400000");
+        fill(site, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0"), lag]).await;
+        site.write(EVENTS, &VALUES).await;
+        site.world().set_clock_error(2, MONTH_MS);
+        sleep(Duration::from_secs(10)).await;
+        site.world().set_clock_error(2, 0);
+        assert_whole(site, &[VALUES, VALUES].concat()).await;
+    });
+}
+
+#[test]
+fn clock_that_is_behind_shortens_the_life_of_no_tombstone() {
+    simulate_one(9, FOUR, async |site| {
+        fill(site, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]).await;
+        sleep(Duration::from_secs(15)).await;
+        site.world().set_clock_error(3, -MONTH_MS);
+        site.write(EVENTS, &["a=", "k", "l", "m"]).await;
+        let has_offset = |offset: i64| site.stored(3, EVENTS, 0).entries.contains_key(&offset);
+        wait_for(async || has_offset(0), |has_value| !has_value).await;
+        site.world().set_clock_error(3, 0);
+        site.write(EVENTS, &["b", "n", "o", "p"]).await;
+        wait_for(async || has_offset(1), |has_value| !has_value).await;
+        assert!(has_offset(10), "the tombstone stays for a day");
     });
 }
 

@@ -96,19 +96,19 @@ fn corrected_epochs(listed: &[EpochEntry], found: &[(EpochEntry, Offset)]) -> Op
 }
 
 impl LogReader {
-    /// Whether the last batch has another leader epoch than the log lists for it. One of the two is damaged then, and
-    /// replicas would take each other for diverged. Blocks.
+    /// Returns the leader epoch of the last batch if the log lists another one for it. One of the two is damaged then,
+    /// and replicas would take each other for diverged. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn has_wrong_last_epoch(&self) -> io::Result<bool> {
+    pub fn unlisted_last_epoch(&self) -> io::Result<Option<LeaderEpoch>> {
         let segments = self.segments.load();
-        let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else { return Ok(false) };
+        let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else { return Ok(None) };
         let last_offset = segment.next_offset().plus(-1);
-        let Some(last) = segment.find(last_offset, Waiting::ForDisk)? else { return Ok(false) };
+        let Some(last) = segment.find(last_offset, Waiting::ForDisk)? else { return Ok(None) };
         let header = BatchWalk::new(segment.file()?, last.position, segment.size_bytes(), LOOKUP_BYTES).header()?;
         let own = header.map(|header| LeaderEpoch(header.partition_leader_epoch)).filter(|epoch| epoch.0 >= 0);
-        Ok(own.zip(self.leader_epoch_at(last_offset)).is_some_and(|(own, listed)| own != listed))
+        Ok(own.filter(|own| self.leader_epoch_at(last_offset).is_some_and(|listed| listed != *own)))
     }
 }
 

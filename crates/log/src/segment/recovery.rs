@@ -26,7 +26,7 @@ const REBUILT_INTERVAL_BYTES: usize = 4096;
 /// The result of recovering a segment.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveryResult {
-    /// The leader epoch and base offset of each batch that starts an epoch.
+    /// The leader epoch and base offset of each batch whose epoch differs from its predecessor's.
     pub(crate) epochs: Vec<(i32, i64)>,
     /// The number of bytes truncated after the last valid batch.
     pub(crate) cut_bytes: u64,
@@ -165,7 +165,7 @@ impl Segment {
                 segment.inner.write().transactions = None;
             }
             let epoch = header.partition_leader_epoch;
-            if recovered.epochs.last().is_none_or(|(latest, _)| *latest < epoch) {
+            if epoch >= 0 && recovered.epochs.last().is_none_or(|(last, _)| *last != epoch) {
                 recovered.epochs.push((epoch, header.base_offset));
             }
             scan.advance(&header);

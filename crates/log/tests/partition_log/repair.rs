@@ -169,11 +169,30 @@ fn damaged_leader_epochs_condemn_no_batch_and_are_corrected() {
         disk.replace_file(&file, format!("0\n2\n1 0\n{entry}\n").as_bytes()).unwrap();
         let options = OpenOptions { clean_shutdown: true, recovery_point: Offset(60), ..options(&disk, config()) };
         let mut log = PartitionLog::open(options).unwrap();
-        assert_eq!(log.reader().has_wrong_last_epoch().unwrap(), entry == "6 30");
+        assert_eq!(log.reader().unlisted_last_epoch().unwrap().is_some(), entry == "6 30");
         check(&mut log);
         assert_eq!(damage(&log), [], "{entry}");
         let is_ambiguous = ["2 27", "2 33"].contains(&entry);
         assert_eq!(disk.read_to_end(&file).unwrap() == intact, !is_ambiguous, "{entry}");
+    }
+}
+
+#[test]
+fn recovery_lists_no_epoch_that_is_above_the_next_one_or_the_partitions() {
+    // The batches have the epoch 2, so the flips raise it to 3, or to 258.
+    for (damaged, byte) in [(1, 15), (4, 15), (5, 14)] {
+        let disk = disk(1);
+        let mut log = open(&disk);
+        for batch in 0..6 {
+            log.append_as_leader(&[&Sent::plain(3, 10).batch(batch)], LeaderEpoch(2), NOW).remove(0).unwrap();
+        }
+        drop(log);
+        let file = path(&segment_names(&disk)[0]);
+        disk.flip_bit(&file, disk.read_to_end(&file).unwrap().len() / 6 * damaged + byte);
+        let log = PartitionLog::open(OpenOptions { leader_epoch: Some(LeaderEpoch(7)), ..options(&disk, config()) });
+        let log = log.unwrap();
+        assert_eq!(log.reader().log_end_offset(), Offset(18), "no batch is removed");
+        assert_eq!(log.reader().latest_epoch(), Some(LeaderEpoch(2)), "batch {damaged}");
     }
 }
 

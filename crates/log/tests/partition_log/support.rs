@@ -57,6 +57,7 @@ pub(crate) fn options(disk: &Arc<SimulatedDisk>, config: TopicConfig) -> OpenOpt
         producer_id_expiration_ms: 86_400_000,
         has_current_segments: false,
         has_other_replicas: false,
+        leader_epoch: None,
         producer_budget: None,
         now_ms: NOW,
     }

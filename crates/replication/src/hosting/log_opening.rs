@@ -277,8 +277,9 @@ impl ReplicaManager {
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
                 // A log that is restored has not taken part in the last shutdown.
                 clean_shutdown: log_directory.was_cleanly_shut_down() && !is_restored,
-                has_current_segments: existing && log_directory.has_current_segments() && !is_restored,
+                has_current_segments: existing && log_directory.has_current_segments(),
                 has_other_replicas: placement.image().replicas.len() > 1,
+                leader_epoch: Some(placement.image().leader_epoch),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
                 producer_budget: self.producer_budget().cloned(),
                 now_ms: environment.clock.now_ms(),

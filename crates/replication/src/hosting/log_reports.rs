@@ -50,7 +50,7 @@ impl Partition {
         }
         let (reader, end) = (self.reader(), self.reader().log_end_offset());
         // An epoch in which this replica has led without a record does not count, unless retention has left no other.
-        let epoch = reader.leader_epoch_at(end.plus(-1)).or_else(|| reader.leader_epoch_at(end));
+        let epoch = self.certain_epoch_before(end).or_else(|| reader.leader_epoch_at(end));
         matches!(*self.role.read(), Role::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
     }
 }

@@ -104,7 +104,7 @@ impl Clocks {
         far_later(self.majority.load().as_ref()?.now_ms(), now_ms)
     }
 
-    fn corrected(&self, now_ms: i64) -> i64 {
+    pub(super) fn corrected(&self, now_ms: i64) -> i64 {
         let lag_ms = self.lag_of(now_ms).map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
         now_ms.saturating_add(lag_ms)
     }

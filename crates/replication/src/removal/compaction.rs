@@ -364,7 +364,13 @@ impl Partition {
 
     /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
     pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
-        let now_ms = self.environment.clock.now_ms();
+        let own_ms = self.environment.clock.now_ms();
+        let trusts_time = self.trusts_time(own_ms);
+        if !trusts_time && self.config().min_compaction_lag_ms > 0 {
+            return Ok(None);
+        }
+        // Tombstones get the time of their expiry from this one, and keep it when the clock is corrected.
+        let now_ms = self.directory().shared.clocks.corrected(own_ms);
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
         let choose =
@@ -373,7 +379,7 @@ impl Partition {
         if let Some(offset) = self.role.read().leader().and_then(|leader| leader.deletes_needed_from(Instant::now())) {
             compaction.retain_deletes_from(offset);
         }
-        if !self.trusts_time(now_ms) {
+        if !trusts_time {
             compaction.retain_deletes_from(Offset(0));
         }
         Ok(Some(compaction))

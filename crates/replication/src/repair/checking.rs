@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_log::{CheckProgress, RebuiltFiles, SegmentCheck};
-use dohle_model::Offset;
+use dohle_model::{LeaderEpoch, Offset};
 use dohle_seams::{Fault, OffloadExt};
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +21,14 @@ const FIRST_DELAY: Duration = Duration::from_secs(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest pause between two passes, whatever the configuration.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// A log whose last batch had another leader epoch at the start than its list of epochs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DoubtedEpoch {
+    log_end_offset: Offset,
+    listed: Option<LeaderEpoch>,
+    of_batch: LeaderEpoch,
+}
 
 /// Checks all logs of a directory again and again. Ends if the directory fails.
 pub(crate) async fn run_in_turn(manager: Weak<ReplicaManager>, position: usize, settings: RepairSettings) {
@@ -164,9 +172,21 @@ impl Partition {
     /// Has the last segment checked at once if its leader epoch is in doubt, which cannot wait for its turn. Blocks.
     pub(crate) fn check_last_epoch(&self) {
         // A segment that cannot be read is checked when a reader needs it.
-        if self.reader().has_wrong_last_epoch().unwrap_or(false) {
-            self.suspect_damage(self.reader().log_end_offset().plus(-1));
+        if let Ok(Some(of_batch)) = self.reader().unlisted_last_epoch() {
+            let log_end_offset = self.reader().log_end_offset();
+            let listed = self.reader().leader_epoch_at(log_end_offset.plus(-1));
+            self.repairs().doubted_epochs.lock().insert(self.key(), DoubtedEpoch { log_end_offset, listed, of_batch });
+            self.suspect_damage(log_end_offset.plus(-1));
         }
+    }
+
+    /// The leader epoch of the record before `end`. While that is in doubt, the lower one counts, so that no election
+    /// prefers this log because of its damage.
+    pub(crate) fn certain_epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
+        let listed = self.reader().leader_epoch_at(end.plus(-1));
+        let doubted = self.repairs().doubted_epochs.lock().get(&self.key()).copied();
+        let doubted = doubted.filter(|it| it.log_end_offset == end && it.listed == listed);
+        doubted.map_or(listed, |doubted| listed.min(Some(doubted.of_batch)))
     }
 
     fn on_checked(&self, check: SegmentCheck) {

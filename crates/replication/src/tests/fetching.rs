@@ -237,6 +237,7 @@ fn other_partition(fixture: &Fixture) -> Arc<Partition> {
         producer_id_expiration_ms: 86_400_000,
         has_current_segments: false,
         has_other_replicas: false,
+        leader_epoch: None,
         producer_budget: None,
         now_ms: clock.now_ms(),
     });

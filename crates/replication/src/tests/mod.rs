@@ -88,6 +88,7 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
         producer_id_expiration_ms: 86_400_000,
         has_current_segments: false,
         has_other_replicas: false,
+        leader_epoch: None,
         producer_budget: None,
         now_ms: environment.clock.now_ms(),
     })
