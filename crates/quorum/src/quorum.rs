@@ -826,6 +826,13 @@ async fn take_part(
         {
             return Err(QuorumError::ForeignLog { path: folder.to_owned(), voter, replica });
         }
+        if founders.is_none() && voters.contains(&ReplicaKey { id: replica.id, directory: DirectoryId::UNASSIGNED }) {
+            tracing::error!(
+                "this controller has no vote, because its bootstrap.checkpoint is missing or empty: stop it, and \
+                 restore the file, or run `dohle recover join` while the other controllers have a majority"
+            );
+            return Ok(false);
+        }
         // An observer may have stopped before it had received the entry that names it.
         tracing::info!(%replica, "the metadata log does not name this controller yet, which waits for the rest of the log");
         return Ok(false);
