@@ -63,6 +63,7 @@ pub(super) fn observe(health: &ClusterHealth, programs: &ClusterPrograms) -> Opt
         combined: programs.combined.iter().copied().collect(),
         finalized: reported.iter().filter(|it| !it.is_kafka && !it.can_go_back).map(|it| it.controller_id).collect(),
         hazards,
+        damaged: health.damage.records.iter().map(|records| records.broker).collect(),
     })
 }
 
@@ -243,7 +244,7 @@ fn instructions(migration: &Migration, &Step { action, node, .. }: &Step) -> (St
 #[cfg(test)]
 mod tests {
     use dohle_client::ClientError;
-    use dohle_client::admin::ReplicaState;
+    use dohle_client::admin::{DamagedRecords, ReplicaState};
 
     use super::*;
     use crate::status::report::tests::healthy;
@@ -352,6 +353,24 @@ way back: return controller 2 to Kafka
         let health = ClusterHealth { silent_on_transactions, ..healthy() };
         let reason = obstacle(&observe(&health, &programs(Program::Kafka, None)).unwrap()).unwrap();
         assert!(reason.starts_with("broker 2 does not report on transactions"), "{reason}");
+    }
+
+    #[test]
+    fn broker_with_a_damaged_replica_does_not_return_to_kafka() {
+        let mut health = healthy();
+        let programs = programs(Program::Dohle, Some(vec![controller(1, true, false)]));
+        let back = |health: &ClusterHealth| observe(health, &programs).unwrap().back().unwrap();
+        assert_eq!(back(&health).verdict, Verdict::Safe);
+        health.damage.records.push(DamagedRecords {
+            partition: ("orders".to_owned(), 0),
+            broker: back(&health).node,
+            offsets: 40..60,
+            is_lost: false,
+            is_reused: false,
+            absent_brokers: Vec::new(),
+            obstacle: None,
+        });
+        assert!(matches!(back(&health).verdict, Verdict::NotSafe(reasons) if reasons[0].contains("lacks records")));
     }
 
     #[test]

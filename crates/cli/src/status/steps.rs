@@ -37,6 +37,8 @@ pub(super) struct Migration {
     pub(super) finalized: Vec<i32>,
     /// Other reasons to stop no broker, such as replicas that are out of sync.
     pub(super) hazards: Vec<String>,
+    /// The brokers that know of damaged or missing records in their replicas.
+    pub(super) damaged: Vec<i32>,
 }
 
 /// What an operator does on one node.
@@ -166,6 +168,12 @@ impl Migration {
             reasons.push("no controller is active".to_owned());
         }
         reasons.extend(self.hazards.iter().cloned());
+        // Kafka would lead with such a replica, and its consumers would pass over the missing records without an error.
+        if matches!(action, Action::ReturnBroker | Action::MergeAndReturnBroker) && self.damaged.contains(&node) {
+            reasons.push(format!(
+                "broker {node} lacks records, which Kafka would hide: copy these replicas anew, or accept the loss"
+            ));
+        }
         Step { action, node, verdict: if reasons.is_empty() { Verdict::Safe } else { Verdict::NotSafe(reasons) } }
     }
 }
@@ -186,7 +194,7 @@ pub(super) mod tests {
         };
         let marked = |mark: char| voters.split(' ').filter(|word| word.contains(mark)).map(id).collect();
         let (brokers, members) = (brokers.split(' ').map(member).collect(), voters.split(' ').map(member).collect());
-        Migration { brokers, voters: members, combined: marked('c'), finalized: marked('f'), hazards: Vec::new() }
+        Migration { brokers, voters: members, combined: marked('c'), finalized: marked('f'), ..Default::default() }
     }
 
     fn shown(step: Option<Step>) -> String {
