@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod tests;
 
+use dohle_log::batch_headers;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
@@ -12,6 +13,7 @@ use dohle_protocol::stored_batch::old_message_size;
 /// No real log gets this far, and sums of offsets below it cannot overflow.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
 const EPOCHS_AT_ONCE: u32 = 256;
+const LAST_OFFSET_DELTA_AT: usize = 23;
 
 /// Why a partition fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +55,7 @@ impl Failure {
         let next = next.map(|next| Offset(next.base_offset)).filter(|next| *next > end && *next <= source_end);
         // Either count may be the damage, so the higher one applies only once the source returns the batch again.
         let count = header.map_or(1, |header| match i64::from(header.last_offset_delta.max(0)) + 1 {
+            _ if header.base_offset == end.0 && has_only_wrong_delta(&header, bytes) => header.record_count.into(),
             span if (0..end.0).contains(&header.base_offset) => header.base_offset + span - end.0,
             span => span.min(header.record_count.into()),
         });
@@ -82,6 +85,16 @@ impl Failure {
             format!("The source has messages in format 0 or 1 from offset {end} on, which Dohle cannot store.");
         Self { cause: MirrorFailureCause::OldFormat, recovery_offset: behind, message }
     }
+}
+
+/// Whether the checksum of the batch with which `bytes` begin is right once it has one offset for each record.
+fn has_only_wrong_delta(header: &BatchHeader, bytes: &[u8]) -> bool {
+    let delta = header.record_count.saturating_sub(1);
+    bytes.get(..header.size_bytes()).filter(|_| delta != header.last_offset_delta).is_some_and(|batch| {
+        let mut batch = batch.to_vec();
+        batch[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&delta.to_be_bytes());
+        crc_is_right(&batch)
+    })
 }
 
 /// The end of a mirror's log.
@@ -211,6 +224,18 @@ pub fn inspect_batches(
         end = Offset(header.last_offset() + 1);
     };
     (size_bytes, obstacle)
+}
+
+/// The last batch among the first `size_bytes` of `records`, with its position, if it leaves a gap and no header
+/// follows it. Nothing then shows whether its offset is right. The log ends at `end`.
+pub(super) fn doubtful_batch(records: &[u8], size_bytes: usize, mut end: Offset) -> Option<(usize, BatchHeader)> {
+    let mut last = None;
+    for header in batch_headers(&records[..size_bytes]) {
+        last = (header.base_offset > end.0).then_some(header);
+        end = Offset(header.last_offset() + 1);
+    }
+    let last = last.filter(|_| BatchHeader::decode(&records[size_bytes..]).is_err())?;
+    Some((size_bytes - last.size_bytes(), last))
 }
 
 /// The offset after the old messages at the start of `bytes`. A compressed one has the offset of its last record.

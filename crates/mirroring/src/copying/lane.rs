@@ -93,6 +93,8 @@ struct Cursor {
     uncommitted: (Offset, usize),
     /// The start of the source, if it lies beyond the end and the log keeps its records. Fetches continue there.
     gap_end: Option<Offset>,
+    /// The header of a batch behind a gap, until the source has returned the same for the last offset that it claims.
+    doubted: Option<[u8; BatchHeader::SIZE_BYTES]>,
 }
 
 /// The state of a partition in its lane.

@@ -2,7 +2,7 @@
 
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
-use super::{EVENTS, TOPIC, catch_up, mirror, unnoticed};
+use super::{COMPACTED, EVENTS, TOPIC, catch_up, mirror, unnoticed};
 use crate::site::damage::Wound;
 use crate::site::{ONE, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
@@ -108,8 +108,8 @@ fn archive_continues_after_a_gap_with_its_records() {
 
 #[test]
 fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
-    // A byte of the records, of the offset, and of the leader epoch.
-    for position in [65, 6, 12] {
+    // A byte of the records, of the offset, of the leader epoch, and of the length.
+    for position in [65, 6, 12, 9] {
         simulate(6, [ONE, THREE], async |east, west| {
             east.create_topic(TOPIC, 1, &[]).await;
             east.write(EVENTS, &["a"]).await;
@@ -125,6 +125,34 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
             wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
         });
     }
+}
+
+#[test]
+fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
+    simulate(6, [ONE, ONE], async |east, west| {
+        mirror(east, west, &[("segment.ms", "1")], &["a", "b"]).await;
+        let damage = async {
+            east.write(EVENTS, &["c", "d", "e"]).await;
+            // The offset 2 becomes 3.
+            east.wound_at(1, EVENTS, 2, Wound::Flip(7));
+        };
+        unnoticed(east, west, true, damage).await;
+        assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
+        west.try_to(MirrorOperation::Recover).await.unwrap();
+        wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d", "e"]).await;
+    });
+}
+
+#[test]
+fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
+    simulate(6, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 1, COMPACTED).await;
+        east.write(EVENTS, &["a=1", "a=2", "a=3", "b=4"]).await;
+        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["3", "4"]).await;
+        east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
+        catch_up(east, west).await;
+        assert_eq!(west.read(EVENTS).await.values(), ["3", "4"]);
+    });
 }
 
 #[test]

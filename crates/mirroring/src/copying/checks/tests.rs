@@ -76,9 +76,15 @@ fn batches_are_taken_up_to_the_first_that_does_not_fit() {
 
 #[test]
 fn damaged_count_of_offsets_does_not_skip_the_next_records() {
-    const LAST_OFFSET_DELTA_AT: usize = 23;
     let mut damaged = batch(10, 1, "a");
     damaged[LAST_OFFSET_DELTA_AT..][..4].copy_from_slice(&257_i32.to_be_bytes());
     let continues_at = |end| Failure::damaged(Offset(end), &damaged, Offset(1000)).recovery_offset;
     assert_eq!([continues_at(10), continues_at(12)], [Offset(12), Offset(268)]);
+}
+
+#[test]
+fn lowered_count_of_offsets_does_not_hide_records_from_the_plan() {
+    let mut damaged = batch(10, 1, "a");
+    damaged[LAST_OFFSET_DELTA_AT..][..4].fill(0);
+    assert_eq!(Failure::damaged(Offset(10), &damaged, Offset(1000)).recovery_offset, Offset(12));
 }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{CopyError, Cursor, LanePartition};
 use crate::copying::assigning::copied_topic;
 use crate::copying::checks::{
-    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, inspect_batches, is_same_batch,
+    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, inspect_batches, is_same_batch,
 };
 use crate::copying::{LedPartition, Shared};
 
@@ -39,7 +39,8 @@ impl LanePartition {
             cursor.source_offsets = None;
             return Ok(None);
         }
-        Ok(cursor.gap_end.or(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())))))
+        let doubted = cursor.doubted.and_then(|it| BatchHeader::decode(&it).ok()).map(|it| Offset(it.last_offset()));
+        Ok(cursor.gap_end.or(doubted).or(Some(cursor.end.plus(-i64::from(cursor.unconfirmed.is_some())))))
     }
 
     /// Applies the answer to a fetch that was sent at `sent_at`.
@@ -59,7 +60,8 @@ impl LanePartition {
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
         let is_compacted = || led.partition.config().cleanup_policy.compact;
         let begins_response = cursor.unconfirmed.is_none();
-        let Some(records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)? else {
+        let Some(mut records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)?
+        else {
             return Ok(());
         };
         if let Some(start) = cursor.gap_end {
@@ -75,6 +77,14 @@ impl LanePartition {
         }
         if !records.is_empty() {
             self.fetch_size.on_records(sent_at);
+        } else if cursor.doubted.is_some() {
+            return Ok(());
+        }
+        let doubted = cursor.doubted.take();
+        // Another batch has the offsets that the doubted one claims.
+        let misplaced = doubted.filter(|header| !records.starts_with(header));
+        if let Some(header) = &misplaced {
+            records = Bytes::copy_from_slice(header);
         }
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
         let overlaps = batch_headers(&records).next().is_some_and(|first| first.base_offset < cursor.end.0);
@@ -90,7 +100,15 @@ impl LanePartition {
             }
             other => other,
         };
-        match if is_corrupt { (0, Some(BatchObstacle::Malformed)) } else { inspect() } {
+        let mut found = if is_corrupt || misplaced.is_some() { (0, Some(BatchObstacle::Malformed)) } else { inspect() };
+        // A response ends with its segment. Without compaction, a gap before its last batch is probably a wrong offset.
+        match doubtful_batch(&records, found.0, cursor.end).filter(|_| !is_compacted()) {
+            Some((0, header)) if header.last_offset() >= source_end.0 => found = (0, Some(BatchObstacle::Malformed)),
+            Some((0, _)) if doubted.is_none() => (cursor.doubted, found) = (records.first_chunk().copied(), (0, None)),
+            Some((position @ 1.., _)) => found = (position, None),
+            _ => {}
+        }
+        match found {
             (0, None) => {}
             (0, Some(BatchObstacle::OldFormat(behind))) => {
                 cursor.end = led.skip_or_fail(shared, cursor.end, Failure::old_format(cursor.end, behind)).await?;

@@ -134,7 +134,8 @@ impl LanePartition {
             led.follow_start(shared, source.start);
         }
         let unconfirmed = own.batch.filter(|it| end > source.start && !is_for_skipped_offsets(it));
-        self.cursor = Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0), gap_end });
+        self.cursor =
+            Some(Cursor { end, unconfirmed, source_offsets: None, uncommitted: (end, 0), gap_end, doubted: None });
         Ok(())
     }
 }
