@@ -68,7 +68,8 @@ impl OffsetManager {
         if !commit.topics.iter().all(|topic| mirrored.includes(&topic.name)) {
             return ErrorCode::OperationNotAttempted;
         }
-        if groups.get(&commit.group_id).is_some_and(|group| !group.is_empty()) {
+        // A copy would be the later record, and so void the offsets of an open transaction.
+        if groups.get(&commit.group_id).is_some_and(|it| !it.is_empty()) || self.has_pending_offsets(&commit.group_id) {
             return ErrorCode::NonEmptyGroup;
         }
         let age_max_ms = i64::try_from(context.config.offsets_retention.as_millis() / 2).unwrap_or(i64::MAX);

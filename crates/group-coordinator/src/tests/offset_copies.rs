@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dohle_coordinator_runtime::CoordinatorError;
+use dohle_coordinator_runtime::{Coordinator as _, CoordinatorError, RecordPosition};
 use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::mirrors::Truncation;
@@ -74,6 +74,19 @@ fn stopped_topics_and_groups_with_members_take_no_copies() {
     machine.stable_group(&["a"]);
     assert_eq!(copy(&mut machine, at(7)), ErrorCode::NonEmptyGroup);
     assert_eq!((machine.fetch("stopped"), machine.fetch("topic")), (-1, -1));
+}
+
+#[test]
+fn copy_does_not_void_the_offset_of_an_open_transaction() {
+    let mut machine = mirror();
+    machine.commit(at(9)).unwrap();
+    let (key, value) = machine.log.pop().unwrap();
+    machine.commit(at(3)).unwrap();
+    let position = RecordPosition { offset: 100, transactional_producer_id: Some(3) };
+    machine.shard.replay(position, &key, value.as_ref()).unwrap();
+    assert_eq!((copy(&mut machine, at(3)), machine.log.len()), (ErrorCode::NonEmptyGroup, 1));
+    machine.shard.end_transaction(3, true);
+    assert_eq!(machine.fetch("topic"), 9);
 }
 
 #[test]

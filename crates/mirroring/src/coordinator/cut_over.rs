@@ -10,7 +10,7 @@ use dohle_protocol::messages::describe_mirrors_response::DescribedFinding;
 use dohle_protocol::messages::{CutOverMirrorRequest, CutOverMirrorResponse, MetadataRequest, UpdateMirrorRequest};
 use dohle_protocol::mirrors::{AHEAD_OF_SOURCE, MirrorSeverity, MirrorState};
 use futures_util::future::try_join_all;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::deletions::deletion;
 use super::ends::{EndKind, SourceEnds};
@@ -28,6 +28,8 @@ use crate::{DestinationError, SourceError};
 const OBSTACLES_MAX: usize = 20;
 /// How long the partitions may take to reach the ends of the source, and to confirm them.
 const RECORDS_PATIENCE: Duration = Duration::from_secs(5);
+/// How long an attempt waits for offsets that none of its topics has.
+const OTHER_OFFSETS_PATIENCE: Duration = Duration::from_secs(3);
 /// The part of the timeout that is kept for the controller, unless that is more than a tenth.
 const CONTROLLER_TIME: Duration = Duration::from_secs(1);
 
@@ -187,8 +189,8 @@ impl Attempt<'_> {
         let later = coordinator.read_groups(true).await?;
         require_none([selection.obstacles_in_groups(&later), selection.moved_offsets(&groups, &later)].concat())?;
         let readers = self.readers_of_stopped_topics(&later).await?;
-        self.warnings =
-            readers.into_iter().chain(selection.unfinished_share_groups(&later)).take(OBSTACLES_MAX).collect();
+        self.warnings.extend(readers.into_iter().chain(selection.unfinished_share_groups(&later)));
+        self.warnings.truncate(OBSTACLES_MAX);
         self.check_leaders(&ends).await?;
         require_none(selection.moved_ends(&ends, &coordinator.read_ends(EndKind::LogEnd).await?))?;
         require_none(self.obstacles_in_records(&ends).await)?;
@@ -280,6 +282,27 @@ impl Attempt<'_> {
         self.require_settled(refused)
     }
 
+    /// No group reads the selected topics, but one that reads others may write to them, and move with them. That is not
+    /// known, so offsets that are held back are no obstacle.
+    async fn commit_other_offsets(&mut self, groups: SourceGroups) -> Result<SourceGroups, Obstacles> {
+        let coordinator = self.coordinator;
+        if self.selection.is_whole_mirror || groups.groups.is_empty() {
+            return Ok(groups);
+        }
+        let (mut snapshot, mut reason) = (coordinator.snapshot_of(groups).await?, String::new());
+        let reached = coordinator.until_reached(&mut snapshot, |finding| reason = finding.message);
+        if let Ok(Some(copy)) = timeout(OTHER_OFFSETS_PATIENCE, reached).await {
+            coordinator.commit(&mut *coordinator.history.lock().await, &snapshot, copy).await;
+        } else {
+            let warning = format!(
+                "The offsets in the other topics are not up to date. Start an application that reads one of them only \
+                 once `dohle mirror describe` shows newer offsets, or it repeats its work. {reason}"
+            );
+            self.warnings = vec![warning.trim_end().to_owned()];
+        }
+        Ok(snapshot.groups)
+    }
+
     fn require_settled(&mut self, mut refused: BTreeMap<String, ErrorCode>) -> Result<(), Obstacles> {
         refused.retain(|id, code| {
             let is_kept = is_at_work_here(*code) && self.kept_groups.matches(id);
@@ -347,7 +370,7 @@ impl Attempt<'_> {
         let ids = BTreeSet::from_iter(selection.ids());
         let has_copies = coordinator.history.lock().await.copied.topics().any(|id| ids.contains(&id));
         if !has_copies && !groups.groups.values().any(|group| selection.is_used_by(group)) {
-            return Ok((groups, BTreeMap::new()));
+            return Ok((self.commit_other_offsets(groups).await?, BTreeMap::new()));
         }
         let mut snapshot = coordinator.snapshot_of(groups).await?;
         let copy = coordinator.until_reached(&mut snapshot, |finding| self.delays = vec![finding.message]).await;

@@ -239,7 +239,7 @@ pub(super) fn explain(group_id: &str, code: ErrorCode) -> DescribedFinding {
             "it has read further in this cluster. If it has moved, cut over with --keep-offsets. If that was a \
              trial, cut over with --copy-offsets, or reset its offsets after a failover"
         }
-        ErrorCode::NonEmptyGroup => "it has members in this cluster",
+        ErrorCode::NonEmptyGroup => "it has members in this cluster, or an open transaction",
         ErrorCode::GroupIdNotFound => "a group of another type has its id here. Delete that, or set groups.exclude",
         ErrorCode::UnsupportedVersion => "this cluster stores no share groups. Enable them, or set groups.exclude",
         ErrorCode::OffsetMetadataTooLarge => "their metadata exceeds offset.metadata.max.bytes of this cluster",

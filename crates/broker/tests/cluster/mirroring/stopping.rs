@@ -195,6 +195,28 @@ fn cut_over_names_a_group_that_has_read_on_in_a_stopped_topic() {
 }
 
 #[test]
+fn cut_over_of_an_output_topic_copies_the_offsets_in_its_input_or_says_that_they_are_old() {
+    for is_held_back in [false, true] {
+        simulate(4, [ONE, ONE], async |east, west| {
+            east.create_topic("output", 1, &[]).await;
+            mirror(east, west, &[], &["a", "b"]).await;
+            until(async || east.commit("job", EVENTS, 1).await).await;
+            west.wait_for_offsets().await;
+            if is_held_back {
+                let mut producer = east.transactional_producer("other", Versions::NEWEST).await;
+                east.send_in_transaction(&mut producer, EVENTS, &["open"]).await.unwrap();
+            }
+            east.commit("job", EVENTS, 2).await.unwrap();
+            let only = CutOverMirrorRequest { topics: Some(vec!["output".to_owned()]), ..Default::default() };
+            let response = west.try_to_cut_over_with(only).await.unwrap();
+            assert_eq!(response.stopping_topics, ["output"], "{response:?}");
+            assert_eq!(response.warnings.iter().any(|it| it.contains("open transaction")), is_held_back);
+            assert_eq!(west.offset("job", EVENTS).await, if is_held_back { 1 } else { 2 });
+        });
+    }
+}
+
+#[test]
 fn running_or_paused_mirror_refuses_changes() {
     simulate(5, [ONE, ONE], async |east, west| {
         mirror(east, west, &[], &["a"]).await;
