@@ -30,6 +30,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("verify_finds_lag_other_offsets_and_a_changed_byte", differences),
         trial("verify_accepts_compaction_but_not_a_missed_tombstone", compaction),
         trial("records_are_given_up_only_on_request", giving_up),
+        trial("cut_over_of_a_team_tells_the_truth_about_its_newest_topics", newest_topics),
+        trial("reversal_needs_the_cleanup_policy_of_the_other_cluster", other_cleanup_policy),
         trial_with_brokers("mirror_command::batch_beyond_the_memory_limit_holds_up_only_its_partition", || {
             let copy = Broker::start(BrokerOptions::with(&["memory.limit.bytes=67108864"]))?;
             large_batch(&Pair { source: Broker::start(BrokerOptions::default())?, copy })
@@ -210,6 +212,36 @@ fn giving_up(pair: &mut Pair) -> Result<()> {
     let dumped = Running::start("kafka-dump-log", dump)?.succeed(PATIENCE)?.text();
     ensure!(dumped.contains("controlType: PRODUCER_RESET"), "{dumped}");
     Ok(())
+}
+
+fn newest_topics(pair: &mut Pair) -> Result<()> {
+    let Pair { source, copy } = &*pair;
+    pair.create("")?;
+    let stop = "mirror stop --mirror main --topics orders.* --quiet-time 0";
+    run(source, "kafka-topics --create --topic orders2", 0, "")?;
+    run(copy, &format!("{stop} --dry-run"), 0, "would stop for good: orders, orders2")?;
+    run(source, "kafka-topics --create --topic orders3", 0, "")?;
+    let reset = "kafka-consumer-groups --group busy --topic orders3 --reset-offsets --to-earliest --execute";
+    run(source, reset, 0, "")?;
+    let _consumer = start(source, "kafka-console-consumer --topic orders3 --group busy")?;
+    wait_for("the member", PATIENCE, || run(source, "kafka-consumer-groups --list --state", 0, "Stable").ok())?;
+    let told = run(copy, &format!("{stop} --timeout 3"), 1, "busy still has members")?;
+    // The mirror may have found the topic by itself in the meantime.
+    let has_stopped = run(copy, "mirror describe", 0, "")?.contains("orders stopped");
+    ensure!(told.contains("Nothing was changed.") != has_stopped, "{told}");
+    Ok(())
+}
+
+fn other_cleanup_policy(pair: &mut Pair) -> Result<()> {
+    let Pair { source, copy } = &*pair;
+    pair.create("")?;
+    run(copy, "mirror stop --mirror main --force", 0, "")?;
+    let compact = "kafka-configs --alter --topic orders --add-config cleanup.policy=compact";
+    run(copy, compact, 0, "")?;
+    let reverse = format!("mirror reverse --mirror back --source {} --yes", copy.bootstrap());
+    run(source, &reverse, 1, "set the other cluster's cleanup.policy here")?;
+    run(source, compact, 0, "")?;
+    run(source, &reverse, 0, "are read-only: orders").map(drop)
 }
 
 fn large_batch(pair: &Pair) -> Result<()> {

@@ -165,7 +165,7 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
     starts.filter(|start| *start < end.offset).min().unwrap_or(-1)
 }
 
-/// A reversed topic keeps the higher limits of retention, and its `cleanup.policy` if the other one removes more.
+/// A reversed topic keeps the higher limits of retention, and takes no `cleanup.policy` that removes more.
 pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
     let Check { here, source, report, .. } = check;
     let mut differing = Vec::new();

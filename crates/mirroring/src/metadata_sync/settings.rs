@@ -52,12 +52,22 @@ impl Round<'_> {
                 );
                 self.findings.add_for_topic(Warning, topic, message);
             }
-            if name == CLEANUP_POLICY && entry.is_some_and(|it| it.has_own_retention) && removes_more(&value, &own) {
+            if let Some(entry) = entry.filter(|it| it.has_own_retention)
+                && name == CLEANUP_POLICY
+                && removes_more(&value, &own)
+            {
                 let message = format!(
                     "The topic {topic} does not take {name}={value} from the source, because that would also remove its \
-                     older records. Set it here with kafka-configs, or keep the topic with `dohle mirror stop --topics`."
+                     older records. Set it here with kafka-configs, or keep the topic with `dohle mirror stop --force \
+                     --topics`."
                 );
                 self.findings.add_for_topic(Error, topic, message);
+                // Its present policy would remove records that the source keeps. Only an archive has chosen its limits.
+                let stops_compacting = own.cleanup_policy.compact && !value.contains("compact");
+                let stops_deleting = own.cleanup_policy.delete && !value.contains("delete") && entry.is_reversed;
+                if stops_compacting || stops_deleting {
+                    changes.push(CopiedConfig { name, value: Some(String::new()) });
+                }
                 continue;
             }
             if !self.is_copied(topic, &name, &value, origin) {

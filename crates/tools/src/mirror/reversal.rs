@@ -153,6 +153,15 @@ pub(super) async fn reverse(admin: &Admin, options: &ReverseOptions) -> Ended {
             named(impossible)
         )));
     }
+    // Until the mirror has compared the settings, the present policy could remove records that the other cluster keeps.
+    let differing = Vec::from_iter(topics.iter().filter(|it| !it.new_cleanup_policy.is_empty()).map(|it| &it.name));
+    if !differing.is_empty() && !follow_retention {
+        return Err(Failure::text(format!(
+            "Nothing was changed. Save the older records of {} that you need, and set the other cluster's cleanup.policy \
+             here with kafka-configs. Or leave these topics out, or add --follow-retention.",
+            named(differing)
+        )));
+    }
     let config = settings::validate(&settings)?;
     // After a rollback, release 0.2.0 would copy the limits of the other cluster, and delete the older records.
     let prevents_rollback = !is_unplanned
@@ -260,7 +269,7 @@ async fn show_plan(admin: &Admin, plan: &Plan, topics: &[ReversibleTopic]) -> Re
         let ReversibleTopic { name, new_cleanup_policy, .. } = topic;
         say(format!(
             "{name} has cleanup.policy={new_cleanup_policy} in the other cluster, which would also remove its older \
-             records. It takes that only with --follow-retention, or when you set it here."
+             records."
         ))?;
     }
     Ok(has_loss)

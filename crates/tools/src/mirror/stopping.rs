@@ -24,6 +24,7 @@ const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(10);
 const PRODUCERS_TIME_MAX: Duration = Duration::from_secs(1);
 /// A dry run outwaits an election or a short lag, but not the clients of the source.
 const DRY_RUN_SECONDS_MAX: u32 = 5;
+const UNCHANGED: &str = "Nothing was changed.";
 
 pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     let (selection, timeout) = (&options.selection, Duration::from_secs(options.timeout.into()));
@@ -33,7 +34,7 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     if !keep_running_topics(selection, &mut before) {
         say("The stop had begun before this command.")?;
     } else if options.dry_run {
-        return dry_run(admin, options, &before).await;
+        return dry_run(admin, options, before).await;
     } else if options.force {
         show_resets(admin, &before).await;
         let topics = selection.requested(&before.topics);
@@ -47,13 +48,14 @@ pub(super) async fn stop(admin: &Admin, options: &StopOptions) -> Ended {
     } else {
         show_leftovers(admin, &before).await;
         show_resets(admin, &before).await;
-        awaited.extend(cut_over(admin, options, options.timeout).await?);
+        awaited.extend(cut_over(admin, options, options.timeout, UNCHANGED).await?);
         if selection.topics.is_some() {
             // The attempt has copied the metadata, and may so have found further topics that match.
             let known_count = awaited.len();
+            let partly = format!("These topics have stopped, but newer ones that match have not: {}", named(&awaited));
             awaited.extend(selection.describe(admin).await?.topics.into_keys());
             if awaited.len() > known_count {
-                awaited.extend(cut_over(admin, options, options.timeout).await?);
+                awaited.extend(cut_over(admin, options, options.timeout, &partly).await?);
             }
         }
     }
@@ -82,13 +84,20 @@ fn keep_running_topics(selection: &Selection, mirror: &mut MirrorDescription) ->
 }
 
 /// Fails where the stop would be refused now, and after an error of the check.
-async fn dry_run(admin: &Admin, options: &StopOptions, mirror: &MirrorDescription) -> Ended {
-    show_resets(admin, mirror).await;
+async fn dry_run(admin: &Admin, options: &StopOptions, mut mirror: MirrorDescription) -> Ended {
+    show_resets(admin, &mirror).await;
     if options.force {
-        show_possible_loss(mirror)?;
+        show_possible_loss(&mirror)?;
     } else {
-        let has_error = show_leftovers(admin, mirror).await;
-        cut_over(admin, options, options.timeout.min(DRY_RUN_SECONDS_MAX)).await?;
+        let has_error = show_leftovers(admin, &mirror).await;
+        let (seconds, known_count) = (options.timeout.min(DRY_RUN_SECONDS_MAX), mirror.topics.len());
+        cut_over(admin, options, seconds, UNCHANGED).await?;
+        // As in a real stop, the attempt may have found further topics.
+        mirror = options.selection.describe(admin).await?;
+        keep_running_topics(&options.selection, &mut mirror);
+        if mirror.topics.len() > known_count {
+            cut_over(admin, options, seconds, UNCHANGED).await?;
+        }
         if has_error {
             return Err(Failure::text("The check has found errors. Nothing was changed."));
         }
@@ -127,11 +136,16 @@ async fn show_resets(admin: &Admin, mirror: &MirrorDescription) {
 }
 
 /// Makes attempts until the stop has begun, or in a dry run could begin. Returns the topics that the coordinator
-/// has named.
-async fn cut_over(admin: &Admin, options: &StopOptions, seconds: u32) -> Result<Vec<String>, Failure> {
+/// has named. A failure ends with `result`, which says what has been done before.
+async fn cut_over(
+    admin: &Admin,
+    options: &StopOptions,
+    seconds: u32,
+    mut result: &str,
+) -> Result<Vec<String>, Failure> {
     let mut wait = Wait::new(Duration::from_secs(seconds.into()));
     let shortest = ATTEMPT_TIME_MIN + Duration::from_secs(options.quiet_time.into());
-    let (mut time, mut result) = (shortest, "Nothing was changed.");
+    let mut time = shortest;
     loop {
         let started_at = Instant::now();
         let obstacles = match attempt(admin, options, time).await {

@@ -54,6 +54,25 @@ fn new_topics_partitions_and_settings_follow() {
     });
 }
 
+#[test]
+fn former_source_removes_nothing_while_the_two_clusters_have_opposite_cleanup_policies() {
+    for [own, other] in [["delete", "compact"], ["compact", "delete"]] {
+        simulate(5, [ONE, ONE], async |east, west| {
+            let policy = async || setting(east, "cleanup.policy").await;
+            mirror(east, west, &[("cleanup.policy", own)], &["shared"]).await;
+            west.fail_over().await;
+            west.configure(TOPIC, &[("cleanup.policy", other)]).await;
+            east.reverse(west, 1, false).await;
+            wait_for(policy, String::is_empty).await;
+            let obstacles = east.try_to_cut_over().await.unwrap().obstacles;
+            assert!(obstacles.iter().any(|it| it.contains("does not take cleanup.policy")), "{obstacles:?}");
+            east.configure(TOPIC, &[("cleanup.policy", other)]).await;
+            east.cut_over().await;
+            assert_eq!(policy().await, other);
+        });
+    }
+}
+
 async fn set_quota(site: &Site<'_>, id: &str, limit: Option<f64>) {
     site.ask_any(async |it| it.set_quota(("client-id", Some(id)), "producer_byte_rate", limit).await).await.unwrap();
 }
