@@ -150,6 +150,13 @@ impl<'a> Round<'a> {
         self.target.image.mirrors().copies(self.target.name).filter_map(MirrorCopy::from_key)
     }
 
+    /// Whether a mirror of this source has added a copy. They all see the same groups, transactional ids and quotas.
+    fn was_copied(&self, copy: &MirrorCopy) -> bool {
+        let (mirrors, key) = (self.target.image.mirrors(), copy.key());
+        let source = mirrors.get(self.target.name).map(|mirror| &mirror.source_cluster_id);
+        mirrors.all().any(|it| Some(&it.source_cluster_id) == source && mirrors.has_copied(&it.name, &key))
+    }
+
     async fn plan(
         &mut self,
         source: &SourceCluster,

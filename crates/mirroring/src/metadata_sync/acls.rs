@@ -7,7 +7,7 @@
 //! An ACL that is here already is narrowed only if that lets nobody in. So a denial stays as long as the source has it,
 //! and with `allow.everyone.if.no.acl.found` a grant does, too, because it keeps everyone else out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use dohle_metadata::{MirrorCopy, features};
@@ -58,6 +58,35 @@ impl Topics<'_> {
     /// Whether an ACL is for a prefix of which a topic was cut over. Its users create their further topics here.
     fn has_moved(&self, acl: &Acl) -> bool {
         acl.pattern == PatternType::Prefixed && Names::of(acl).includes_any(&self.stopped)
+    }
+}
+
+/// The names for which denials are left out, by their type and principal. `None` stands for any principal.
+#[derive(Default)]
+struct MissingDenials<'a>(BTreeMap<(ResourceType, Option<&'a str>), BTreeSet<Names<'a>>>);
+
+impl<'a> MissingDenials<'a> {
+    fn insert(&mut self, denial: &'a Acl) {
+        for principal in [None, Some(&*denial.principal)] {
+            self.0.entry((denial.resource, principal)).or_default().insert(Names::of(denial));
+        }
+    }
+
+    /// Whether a grant could allow more here than at the source.
+    fn limit(&self, grant: &'a Acl) -> bool {
+        let names = Names::of(grant);
+        let principals = [Some(&*grant.principal).filter(|it| *it != EVERYONE), Some(EVERYONE)];
+        let mut denied = principals.into_iter().filter_map(|principal| self.0.get(&(grant.resource, principal)));
+        denied.any(|denied| names.includes_any(denied) || names.has_prefix_in(denied))
+    }
+}
+
+/// Whether an ACL concerns producers and consumers, and not those who only watch or administer.
+fn is_for_applications(acl: &Acl) -> bool {
+    match acl.resource {
+        ResourceType::Topic => matches!(acl.operation, Operation::Read | Operation::Write | Operation::All),
+        ResourceType::Group | ResourceType::TransactionalId => true,
+        _ => acl.operation == Operation::IdempotentWrite,
     }
 }
 
@@ -178,13 +207,16 @@ impl Round<'_> {
         let copies = self.copies().filter_map(|copy| if let MirrorCopy::Acl(acl) = copy { Some(acl) } else { None });
         let copied: BTreeSet<Acl> = copies.collect();
         // What an operator has removed stays noted as a copy, and comes back neither whole nor in parts.
-        let is_revoked = |acl: &Acl| copied.contains(acl) && !image.acls().contains(acl);
-        let (revoked, source): (BTreeSet<_>, BTreeSet<_>) = source.iter().cloned().partition(is_revoked);
+        let (revoked, source): (BTreeSet<_>, BTreeSet<_>) = source
+            .iter()
+            .cloned()
+            .partition(|acl| !image.acls().contains(acl) && self.was_copied(&MirrorCopy::Acl(acl.clone())));
+        let is_revoked = |acl: &Acl| revoked.contains(acl) || (copied.contains(acl) && !image.acls().contains(acl));
         let mut wanted = WantedAcls::new(&copied);
         self.want_topic_acls(&source, &copied, &topics, &mut wanted)?;
         self.want_other_acls(&source, &copied, &topics, &mut wanted)?;
         let WantedAcls { acls: mut wanted, adopted, omitted, .. } = wanted;
-        wanted.extend(revoked);
+        wanted.extend(revoked.iter().cloned());
         for acl in wanted.iter().filter(|acl| is_revoked(acl)) {
             self.report_left_out(&MirrorCopy::Acl(acl.clone()), REMOVED);
         }
@@ -395,17 +427,18 @@ impl Round<'_> {
         let stopped: BTreeSet<_> =
             stopped.map(|topic| Names::one(topic.name.as_str())).chain(topics.stopped.iter().copied()).collect();
         let grants = present.iter().map(|(_, acl)| acl).filter(is_for_topics).filter(|acl| !is_denial(acl));
-        let moved: BTreeSet<&str> =
-            grants.filter(|acl| Names::of(acl).includes_any(&stopped)).map(|acl| &*acl.principal).collect();
+        let grants = grants.filter(|acl| is_for_applications(acl) && Names::of(acl).includes_any(&stopped));
+        let moved: BTreeSet<&str> = grants.map(|acl| &*acl.principal).collect();
         let has_moved = |acl: &Acl| {
-            moved.contains(&*acl.principal)
-                || moved.contains(EVERYONE)
-                || (acl.principal == EVERYONE && !moved.is_empty())
+            let is_for_everyone = acl.principal == EVERYONE && !moved.is_empty();
+            is_for_applications(acl) && (moved.contains(&*acl.principal) || moved.contains(EVERYONE) || is_for_everyone)
         };
         let group_grants = source.iter().filter(|acl| acl.resource == ResourceType::Group && !is_denial(acl));
         let group_grants: BTreeSet<_> = group_grants.map(Names::of).collect();
-        let mut lacks_denial = false;
-        for acl in source.iter().filter(|acl| !is_for_topics(acl)) {
+        let mut missing_denials = MissingDenials::default();
+        let (denials, grants): (Vec<_>, Vec<_>) =
+            source.iter().filter(|acl| !is_for_topics(acl)).partition(|acl| is_denial(acl));
+        for acl in denials.into_iter().chain(grants) {
             let (names, is_new) = (Names::of(acl), !present.contains(acl));
             let is_included = match acl.resource {
                 ResourceType::Group if is_denial(acl) && names.has_prefix_in(&group_grants) => true,
@@ -421,12 +454,16 @@ impl Round<'_> {
                 self.report_left_out(&MirrorCopy::Acl(acl.clone()), MUTUAL);
             } else if is_new && is_denial(acl) && has_moved(acl) {
                 self.report_left_out(&MirrorCopy::Acl(acl.clone()), "its principal uses a stopped topic");
+            } else if is_new && !is_denial(acl) && missing_denials.limit(acl) {
+                self.report_left_out(&MirrorCopy::Acl(acl.clone()), "a denial that may limit it is not copied");
             } else {
                 wanted.insert(acl.clone())?;
             }
-            lacks_denial |= is_included && is_denial(acl) && !wanted.acls.contains(acl);
+            if is_included && is_denial(acl) && !wanted.acls.contains(acl) {
+                missing_denials.insert(acl);
+            }
         }
-        if lacks_denial {
+        if !missing_denials.0.is_empty() {
             // It may be meant to replace one of these.
             let mut denials =
                 copied.iter().filter(|acl| !is_for_topics(acl) && is_denial(acl) && present.contains(acl));
@@ -435,8 +472,8 @@ impl Round<'_> {
         for acl in copied.iter().filter(|acl| !is_for_topics(acl) && has_moved(acl) && present.contains(acl)) {
             if !wanted.acls.contains(acl) {
                 let copy = MirrorCopy::Acl(acl.clone());
-                self.findings
-                    .add(Note, format!("The {copy} stays until you remove it: its principal uses a stopped topic."));
+                let message = format!("The {copy} stays until you remove it: its principal uses a stopped topic.");
+                self.findings.add(Warning, message);
                 wanted.insert(acl.clone())?;
             }
         }

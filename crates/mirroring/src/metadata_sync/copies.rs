@@ -40,7 +40,9 @@ impl Round<'_> {
             }
             !is_held_back
         });
-        self.differences(wanted, |copy| matches!(copy, MirrorCopy::Quota(..)))
+        let is_quota = |copy: &MirrorCopy| matches!(copy, MirrorCopy::Quota(..));
+        let kept = self.copies_of_moved_clients(|copy| is_quota(copy) && !wanted.contains_key(copy));
+        self.differences(wanted, |copy| is_quota(copy) && !kept.contains(copy))
     }
 
     pub(super) fn group_config_changes(&mut self, described: Result<GroupConfigs, SyncError>) -> Vec<ChangedCopy> {
@@ -64,19 +66,19 @@ impl Round<'_> {
             }
         }
         let was_read = |copy: &MirrorCopy| copy.group().is_some_and(|group| known.contains(group));
-        let kept = self.settings_of_moved_groups(|copy| was_read(copy) && !wanted.contains_key(copy));
+        let kept = self.copies_of_moved_clients(|copy| was_read(copy) && !wanted.contains_key(copy));
         self.differences(wanted, |copy| was_read(copy) && !kept.contains(copy))
     }
 
-    /// The copied settings that stay although they are gone at the source. Once a topic has stopped, any group may have
-    /// moved here, and needs its settings when the source is tidied up.
-    fn settings_of_moved_groups(&mut self, is_gone: impl Fn(&MirrorCopy) -> bool) -> BTreeSet<MirrorCopy> {
+    /// The copies that stay although they are gone at the source. Once a topic has stopped, any client may have moved
+    /// here, and needs its quotas and the settings of its group when the source is tidied up.
+    fn copies_of_moved_clients(&mut self, is_gone: impl Fn(&MirrorCopy) -> bool) -> BTreeSet<MirrorCopy> {
         let (image, name) = (self.target.image, self.target.name);
         let has_stopped = image.mirrors().may_have_moved_groups(name);
         let kept: BTreeSet<_> =
             self.copies().filter(|copy| has_stopped && is_gone(copy) && copy.value_in(image).is_some()).collect();
         for copy in &kept {
-            let message = format!("The {copy} stays until you remove it here, because the group may have moved.");
+            let message = format!("The {copy} stays until you remove it here, because its clients may have moved.");
             let group = copy.group().map(str::to_owned);
             self.findings.insert(Finding { severity: Warning, topic: None, group, message });
         }
@@ -98,7 +100,7 @@ impl Round<'_> {
             match present {
                 Some(present) if present == value => {}
                 Some(_) if !is_copied => self.report_left_out(&copy, "it has been set to another value here"),
-                None if is_copied => self.report_left_out(&copy, REMOVED),
+                None if self.was_copied(&copy) => self.report_left_out(&copy, REMOVED),
                 _ if self.is_mutual && !is_copied => self.report_left_out(&copy, MUTUAL),
                 _ if key.len() > MirrorCopy::KEY_LENGTH_MAX || value.len() > VALUE_BYTES_MAX => {
                     self.report_left_out(&copy, "it is too long");

@@ -44,7 +44,7 @@ use super::topics::Selection;
 use super::{Plan, Round, SyncError, SyncTarget};
 use crate::{CopyFence, Destination};
 
-/// Reads `allow|deny USER[@HOST] read|write topic|group|cluster NAME`, where `~` ends a prefix.
+/// Reads `allow|deny USER[@HOST] read|write|describe topic|group|cluster NAME`, where `~` ends a prefix.
 fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let (user, host) = words[1].split_once('@').unwrap_or((words[1], "*"));
@@ -52,7 +52,11 @@ fn acl(text: &str) -> Acl {
         permission: if words[0] == "deny" { Permission::Deny } else { Permission::Allow },
         principal: format!("User:{user}"),
         host: host.to_owned(),
-        operation: if words[2] == "read" { Operation::Read } else { Operation::Write },
+        operation: match words[2] {
+            "read" => Operation::Read,
+            "describe" => Operation::Describe,
+            _ => Operation::Write,
+        },
         resource: match words[3] {
             "topic" => ResourceType::Topic,
             "group" => ResourceType::Group,
@@ -196,6 +200,11 @@ impl Cluster {
         let (name, source_cluster_id) = ("m".to_owned(), "source".to_owned());
         let request = AlterMirrorRequest { name, source_cluster_id, operation: operation.code(), ..request };
         assert_eq!(self.controller.lock().alter_mirror(&request).error_message, None);
+    }
+
+    fn stop_topic(&self, name: &str) {
+        let topics = Some(vec![AlteredTopic { name: name.to_owned(), ..Default::default() }]);
+        self.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
     }
 
     fn create_own_topic(&self) {
@@ -644,6 +653,63 @@ fn user_of_a_stopped_topic_keeps_its_group_although_the_operator_has_granted_the
     cluster.alter(MirrorOperation::ForceStop, AlterMirrorRequest { topics, ..Default::default() });
     cluster.settle(&source(&["a", "b"], &[]));
     cluster.assert_acls(&acls);
+}
+
+#[test]
+fn user_keeps_its_quota_when_the_source_is_tidied_up_after_a_stop() {
+    let cluster = Cluster::new(&[]);
+    cluster.settle(&Source { quotas: Some(vec![(Some("ann"), 1.0)]), ..source(&["a", "b"], &[]) });
+    cluster.stop_topic("a");
+    assert!(cluster.settle(&source(&["a", "b"], &[])).contains("stays until you remove it"));
+    assert_eq!(cluster.image().accounts().quotas().count(), 1);
+}
+
+#[test]
+fn revocations_still_reach_the_cluster_and_those_who_only_watch_a_stopped_topic() {
+    let cluster = Cluster::new(&[("mirror.cluster.acls.enable", "true")]);
+    let kept = ["allow * describe topic a", "allow ann read topic a"];
+    let revoked = ["allow bob read group g", "allow ann describe cluster kafka-cluster"];
+    cluster.settle(&source(&["a", "b"], &[kept, revoked].concat()));
+    cluster.assert_acls(&[kept, revoked].concat());
+    cluster.stop_topic("a");
+    cluster.settle(&source(&["a", "b"], &kept));
+    cluster.assert_acls(&kept);
+}
+
+#[test]
+fn new_grant_for_the_user_of_a_stopped_topic_is_not_copied_without_its_denial() {
+    let cluster = Cluster::new(&[]);
+    let copied = ["allow ann read topic a", "allow ann read group other", "allow bob read group shop~"];
+    cluster.settle(&source(&["a", "b"], &copied[..1]));
+    cluster.stop_topic("a");
+    let limited = ["deny ann read group shop.secret", "allow ann read group shop~", "allow * read group sh~"];
+    assert!(cluster.settle(&source(&["a", "b"], &[copied, limited].concat())).contains("a denial that may limit it"));
+    cluster.assert_acls(&copied);
+}
+
+#[test]
+fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_source() {
+    let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+    let configs = vec![AlteredConfig { name: "bootstrap.servers".to_owned(), value: Some("source:9092".to_owned()) }];
+    let (name, source_cluster_id, operation) = ("n".to_owned(), "source".to_owned(), MirrorOperation::Create.code());
+    let request = AlterMirrorRequest { name, source_cluster_id, operation, configs, ..Default::default() };
+    assert_eq!(cluster.controller.lock().alter_mirror(&request).error_message, None);
+    let copies = vec![ChangedCopy { key: MirrorCopy::Acl(acl(grant)).key(), value: Some(String::new()) }];
+    let update = UpdateMirrorRequest { name: "n".to_owned(), copies, ..Default::default() };
+    cluster.update(update).now_or_never().unwrap().unwrap();
+    cluster.assert_acls(&[grant]);
+    let any = DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: None,
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    cluster.controller.lock().delete_acls(&DeleteAclsRequest { filters: vec![any] });
+    assert!(cluster.settle(&source(&[], &[grant])).contains("it has been removed here"));
+    cluster.assert_acls(&[]);
 }
 
 #[test]
