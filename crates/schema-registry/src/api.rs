@@ -4,6 +4,7 @@ mod candidate;
 mod compatibility;
 mod deleting;
 mod modes;
+mod old_clients;
 mod operations;
 mod reading;
 mod registering;
@@ -16,6 +17,7 @@ use dohle_schemas::SchemaType;
 use dohle_security::Operation;
 use serde_json::{Value, json};
 
+pub(crate) use self::old_clients::{is_old_client, remove_newer_members};
 pub(crate) use self::request::ApiRequest;
 use crate::error::{ApiError, Code};
 use crate::records::Record;
@@ -110,7 +112,7 @@ pub(crate) fn freshness(state: &State, request: &ApiRequest) -> Freshness {
 pub(crate) fn decide_in_former(former: &State, present: &State, request: &ApiRequest) -> Option<Decision> {
     let entry = match request.segments()[..] {
         ["schemas", "ids", id, ..] => reading::find_id(former, request, id).ok()?,
-        ["schemas", "guids", guid] => reading::find_guid(former, request, guid).ok()?[0],
+        ["schemas", "guids", guid] => reading::find_guid(former, request, guid).ok()?,
         _ => return None,
     };
     former.has_same_references(entry, present).then(|| decide(former, None, request).ok())?
@@ -148,7 +150,7 @@ fn route(state: &State, cluster_id: Option<&str>, request: &ApiRequest) -> Decid
         ("GET", ["schemas", "ids", id, "subjects"]) => reading::subjects_of_id(state, request, id),
         ("GET", ["schemas", "ids", id, "versions"]) => reading::versions_of_id(state, request, id),
         ("GET", ["schemas", "guids", guid]) => reading::schema_with_guid(state, request, guid),
-        ("GET", ["schemas", "guids", guid, "ids"]) => reading::ids_of_guid(state, request, guid),
+        ("GET", ["schemas", "guids", guid, "ids"]) => reading::ids_of_guid(state, guid),
         ("GET", ["subjects"]) => reading::subjects(state, request),
         ("POST", ["subjects", name]) => registering::look_up(state, request, &subject(name)),
         ("DELETE", ["subjects", name]) => deleting::subject(state, request, &subject(name)),

@@ -1,11 +1,12 @@
-//! Reads the bodies of requests, within limits for memory and time.
+//! Reads the bodies of requests, within limits for memory and time, and limits the memory of long answers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Body;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use crate::error::{ApiError, Code};
@@ -19,12 +20,35 @@ const COMMON_BYTES: usize = 16 * BYTES_MAX;
 const TIME_MAX: Duration = Duration::from_secs(30);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The memory for the bodies of all requests.
-pub(crate) struct Bodies(Semaphore);
+/// The memory for the bodies of all requests, and for the lists that their callers have not read yet.
+pub(crate) struct Bodies {
+    requests: Semaphore,
+    lists: Arc<Semaphore>,
+}
+
+/// The text of an answer, which has its share of the memory until it is sent.
+struct List {
+    text: String,
+    _share: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for List {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
 
 impl Bodies {
     pub(crate) fn new() -> Self {
-        Self(Semaphore::new(COMMON_BYTES))
+        Self { requests: Semaphore::new(COMMON_BYTES), lists: Arc::new(Semaphore::new(COMMON_BYTES)) }
+    }
+
+    /// Only lists are refused, so that they cannot keep a schema from a consumer. One of any size fits by itself.
+    pub(crate) fn hold_list(&self, text: String) -> Result<Bytes, ApiError> {
+        let size_bytes = text.len().saturating_sub(OWN_BYTES).min(COMMON_BYTES);
+        let share = Arc::clone(&self.lists).try_acquire_many_owned(u32::try_from(size_bytes).unwrap_or(u32::MAX));
+        let share = share.map_err(|_| Code::TooManyRequests.because("Too many long lists are under way."))?;
+        Ok(Bytes::from_owner(List { text, _share: share }))
     }
 
     /// Returns the body, and its share of the memory. Only bytes that have arrived count.
@@ -55,7 +79,7 @@ impl Bodies {
     }
 
     fn take(&self, size_bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
-        let taken = self.0.try_acquire_many(u32::try_from(size_bytes).unwrap_or(u32::MAX));
+        let taken = self.requests.try_acquire_many(u32::try_from(size_bytes).unwrap_or(u32::MAX));
         taken.map_err(|_| Code::TooManyRequests.because("Too many large requests are under way."))
     }
 }
@@ -71,6 +95,17 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn long_list_is_refused_until_the_others_are_sent() {
+        let bodies = Bodies::new();
+        let hold = |size_bytes| bodies.hold_list(" ".repeat(size_bytes)).map_err(|error| error.code);
+        let longest = hold(COMMON_BYTES + 2 * OWN_BYTES).unwrap();
+        assert_eq!(hold(OWN_BYTES + 1).err(), Some(Code::TooManyRequests));
+        assert!(hold(OWN_BYTES).is_ok());
+        drop(longest);
+        assert!(hold(OWN_BYTES + 1).is_ok());
+    }
+
     #[tokio::test]
     async fn small_body_is_read_while_large_ones_have_all_memory() {
         let bodies = Bodies::new();
@@ -79,7 +114,7 @@ mod tests {
         for _ in 0..16 {
             held.push(read(BYTES_MAX).await.unwrap());
         }
-        held.push(read(OWN_BYTES + bodies.0.available_permits()).await.unwrap());
+        held.push(read(OWN_BYTES + bodies.requests.available_permits()).await.unwrap());
         assert_eq!(read(OWN_BYTES + 1).await.unwrap_err().code, Code::TooManyRequests);
         assert_eq!(read(OWN_BYTES).await.unwrap().0.len(), OWN_BYTES);
         held.pop();

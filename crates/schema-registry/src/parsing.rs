@@ -46,6 +46,10 @@ impl<'a> Dependencies<'a> {
         Ok(())
     }
 
+    pub(crate) fn texts(&self) -> Vec<&'a str> {
+        self.references.iter().map(|reference| reference.text).collect()
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         self.references.iter().map(|reference| reference.text.len()).sum()
     }

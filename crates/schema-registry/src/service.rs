@@ -14,7 +14,7 @@ use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, EXPECT, HeaderValue, ORIGIN, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::http::request::Parts;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,18 +50,22 @@ impl Service {
         let (head, mut body) = request.into_parts();
         // Such a client waits for permission to send its body, and takes a refusal instead.
         let asks_first = head.headers.contains_key(EXPECT);
-        let answer = self.answer(peer, head, &mut body).await;
+        let is_reading = head.method == Method::GET;
+        let answer = self.answer(peer, head, &mut body).await.and_then(|answer| match answer {
+            Answer::Json(list) if is_reading && list.is_array() => self.bodies.hold_list(list.to_string()),
+            Answer::Json(value) => Ok(value.to_string().into()),
+            Answer::Text(text) => Ok(text.into()),
+        });
         if !asks_first {
             body::discard(&mut body).await;
         }
         let (status, body) = match answer {
-            Ok(Answer::Json(value)) => (200, value.to_string()),
-            Ok(Answer::Text(text)) => (200, text),
+            Ok(bytes) => (200, bytes),
             Err(ApiError { code, message }) => {
-                (code.status(), json!({"error_code": code as u16, "message": message}).to_string())
+                (code.status(), json!({"error_code": code as u16, "message": message}).to_string().into())
             }
         };
-        let mut response = Response::new(Full::new(body.into()));
+        let mut response = Response::new(Full::new(body));
         *response.status_mut() = StatusCode::from_u16(status).expect("all codes begin with a status");
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -81,13 +85,29 @@ impl Service {
         let caller = self.access.authenticate(peer, head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes)).await?;
         let (body, _share) = self.bodies.read(body).await?;
         let request = ApiRequest::new(head.method, &head.uri, body)?;
-        let decision = self.decide_freshly(&request).await?;
+        let mut answer = self.carry_out(peer, head.uri.path(), &request, &caller).await?;
+        if let Answer::Json(value) = &mut answer
+            && api::is_old_client(&head.headers)
+        {
+            api::remove_newer_members(&request, value);
+        }
+        Ok(answer)
+    }
+
+    async fn carry_out(
+        &self,
+        peer: IpAddr,
+        path: &str,
+        request: &ApiRequest,
+        caller: &Caller,
+    ) -> Result<Answer, ApiError> {
+        let decision = self.decide_freshly(request).await?;
         let Some(change) = decision.change else { return Ok(decision.answer) };
-        self.access.authorize(&caller, &change.right).await?;
-        let (method, path, user) = (&request.method, head.uri.path(), caller.name());
+        self.access.authorize(caller, &change.right).await?;
+        let (method, user) = (&request.method, caller.name());
         // It is logged first, because a caller who hangs up ends this future, perhaps after the commit.
         tracing::info!(user, %peer, %method, path, "the schema registry makes a change");
-        let answer = self.change(&request, &caller, change.right).await;
+        let answer = self.change(request, caller, change.right).await;
         if let Err(error) = &answer {
             tracing::warn!(user, %method, path, error = ?error.message, "a change of the schema registry has failed");
         }
@@ -137,7 +157,8 @@ impl Service {
         if let Some(decision) = may_be_old.then(known).flatten() {
             return Ok(decision);
         }
-        let of_former_topic = || api::decide_in_former(&*self.topic.former_state()?, &self.topic.state(), request);
+        let of_former_topic =
+            || self.topic.former_states().iter().find_map(|it| api::decide_in_former(it, &self.topic.state(), request));
         if let Some(decision) = (freshness == Freshness::Any).then(of_former_topic).flatten() {
             return Ok(decision);
         }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use crate::error::{ApiError, Code};
 
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
+/// Confluent's context for the settings of all contexts.
+const GLOBAL_CONTEXT: &str = ".__GLOBAL";
 const NAME_BYTES_MAX: usize = 1024;
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 
@@ -45,8 +47,8 @@ impl Subject {
     }
 
     /// Where its settings come from, the nearest first.
-    pub(crate) fn scopes(&self) -> [Self; 3] {
-        [self.clone(), Self::within(self.context(), ""), Self::global()]
+    pub(crate) fn scopes(&self) -> [Self; 4] {
+        [self.clone(), Self::within(self.context(), ""), Self::within(GLOBAL_CONTEXT, ""), Self::global()]
     }
 
     /// Refuses a name under which nothing may be stored.

@@ -43,8 +43,9 @@ struct Contents {
     state: State,
     /// Whether the topic was there at the last look.
     exists: bool,
-    /// The state before the topic has lost records, or has disappeared. Records in other topics still have its ids.
-    former: Option<State>,
+    /// The states before the topic has lost records or has disappeared, the latest first. Records in other topics still
+    /// have their ids.
+    former: Vec<State>,
     /// The latest transactions of any instance that were committed.
     commits: VecDeque<Producer>,
 }
@@ -88,9 +89,9 @@ impl Topic {
         Ref::map(self.contents.borrow(), |contents| &contents.state)
     }
 
-    /// What was known before the topic lost records, if it has.
-    pub(crate) fn former_state(&self) -> Option<Ref<'_, State>> {
-        Ref::filter_map(self.contents.borrow(), |contents| contents.former.as_ref()).ok()
+    /// What was known each time before the topic lost records, the latest first.
+    pub(crate) fn former_states(&self) -> Ref<'_, [State]> {
+        Ref::map(self.contents.borrow(), |contents| contents.former.as_slice())
     }
 
     pub(crate) fn exists(&self) -> bool {

@@ -106,10 +106,11 @@ impl RegistryClient {
     fn path_of(&self, id: SchemaId, subject: &str) -> String {
         // In the context of a URL, an id is not found under another subject, and its own may be named after a record.
         let has_context = self.registry.servers.iter().all(|server| server.url.path().contains("/contexts/"));
-        match id {
-            SchemaId::Id(_) if has_context => format!("schemas/ids/{id}"),
-            SchemaId::Id(_) => format!("schemas/ids/{id}?subject={}", utf8_percent_encode(subject, ESCAPED)),
-            SchemaId::Guid(_) => format!("schemas/guids/{id}"),
+        let route = if matches!(id, SchemaId::Guid(_)) { "guids" } else { "ids" };
+        if has_context {
+            format!("schemas/{route}/{id}")
+        } else {
+            format!("schemas/{route}/{id}?subject={}", utf8_percent_encode(subject, ESCAPED))
         }
     }
 

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{ApiRequest, Decided};
 use crate::error::{ApiError, Code};
-use crate::parsing::parse_stored;
+use crate::parsing::{Dependencies, parse_stored};
 use crate::state::{Entry, State, Version, Versions};
 use crate::subject::{DEFAULT_CONTEXT, Subject};
 
@@ -141,7 +141,27 @@ pub(super) fn versions(state: &State, request: &ApiRequest, subject: &Subject) -
 }
 
 pub(super) fn version(state: &State, request: &ApiRequest, subject: &Subject, version: &str) -> Decided {
-    Ok(formatted(state, request, find(state, subject, version, Filter::of(request)?)?)?.into())
+    let filter = Filter::of(request)?;
+    let entry = in_any_context(state, filter, subject, |subject| find(state, subject, version, filter))?;
+    Ok(formatted(state, request, entry)?.into())
+}
+
+/// Searches in the subject. A deserializer that has got a schema of another context asks for its references and its
+/// version without that context, and with `deleted=true`. It gets them unless the contexts disagree.
+pub(super) fn in_any_context<'a>(
+    state: &State,
+    filter: Filter,
+    subject: &Subject,
+    search: impl Fn(&Subject) -> Result<Entry<'a>, ApiError>,
+) -> Result<Entry<'a>, ApiError> {
+    search(subject).or_else(|error| {
+        if error.code != Code::NoSubject || filter != Filter::All || subject.context() != DEFAULT_CONTEXT {
+            return Err(error);
+        }
+        let mut found = state.contexts().filter_map(|context| search(&Subject::within(context, subject.name())).ok());
+        let first = found.next();
+        first.filter(|first| found.all(|it| it.version.schema.content == first.version.schema.content)).ok_or(error)
+    })
 }
 
 pub(super) fn referrers(state: &State, request: &ApiRequest, subject: &Subject, version: &str) -> Decided {
@@ -175,17 +195,19 @@ pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) ->
     // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
     let others = state.contexts().filter(|context| subject.context() == DEFAULT_CONTEXT && *context != DEFAULT_CONTEXT);
     let of_subject = [subject.context()].into_iter().chain(others).find_map(|context| {
-        let guid = state.by_id(context, id)?.version.schema.guid;
+        // If another registry has given the id to several schemas, the records of this subject have its own.
         let named = Subject::within(context, subject.name());
-        state.versions(&named).rfind(|entry| entry.version.id == id && entry.version.schema.guid == guid)
+        let with_id = state.versions(&named).filter(|entry| entry.version.id == id);
+        with_id.max_by_key(|entry| !entry.version.is_deleted)
     });
     of_subject.or(meant).ok_or_else(missing)
 }
 
-/// Whether the subject of a request lacks the id. It may just have got it in another context, with another schema.
+/// Whether the id is taken from another subject or context than that of the request. The subject of the request may
+/// just have got it, with another schema.
 pub(super) fn is_fallback(state: &State, request: &ApiRequest, id: &str) -> bool {
     let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
-    !subject.name().is_empty() && find_id(state, request, id).is_ok_and(|entry| entry.subject.name() != subject.name())
+    !subject.name().is_empty() && find_id(state, request, id).is_ok_and(|entry| *entry.subject != subject)
 }
 
 pub(super) fn schema(state: &State, request: &ApiRequest, id: &str) -> Decided {
@@ -215,20 +237,43 @@ pub(super) fn versions_of_id(state: &State, request: &ApiRequest, id: &str) -> D
     request.page(holders(state, request, id)?.into_iter(), show)
 }
 
-/// A version for each id with this GUID. There is at least one. The context of the request comes first, because equal
-/// references may mean other schemas elsewhere.
-pub(super) fn find_guid<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Vec<Entry<'a>>, ApiError> {
+/// A version for each id with this GUID. There is at least one.
+fn guid_holders<'a>(state: &'a State, text: &str) -> Result<Vec<Entry<'a>>, ApiError> {
     let guid = Uuid::try_parse(text).map_err(|_| no_schema())?;
-    let mut entries: Vec<_> = state.contexts().flat_map(|context| state.by_guid(context, guid)).collect();
-    entries.sort_by_key(|entry| entry.subject.context() != request.context);
+    let entries: Vec<_> = state.contexts().flat_map(|context| state.by_guid(context, guid)).collect();
     if entries.is_empty() { Err(no_schema()) } else { Ok(entries) }
 }
 
-pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
-    Ok(formatted(state, request, find_guid(state, request, guid)?[0])?.into())
+/// The version that a GUID in a path means. Equal references may lead to other schemas in each context, so the request
+/// must then tell them apart, by its context or by the parameter `subject`.
+pub(super) fn find_guid<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
+    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    let fitness = |entry: &Entry<'_>| {
+        let context = entry.subject.context();
+        let has_subject = state.holders(context, entry.version.id).any(|it| it.subject.name() == subject.name());
+        (has_subject && subject.context() == DEFAULT_CONTEXT, context == subject.context())
+    };
+    let mut entries = guid_holders(state, text)?;
+    let best = entries.iter().map(fitness).max();
+    entries.retain(|entry| Some(fitness(entry)) == best);
+    let used = |entry: Entry<'a>| {
+        Dependencies::of(state, entry.subject, &entry.version.schema.content).ok().map(|it| it.texts())
+    };
+    let first = entries[0];
+    match entries[1..].iter().find(|entry| used(**entry) != used(first)) {
+        Some(other) => Err(Code::NoSchema.because(format!(
+            "Schema not found: the GUID has other references in {} than in {}. Add /contexts/NAME to the URL.",
+            first.subject, other.subject
+        ))),
+        None => Ok(first),
+    }
 }
 
-pub(super) fn ids_of_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
+pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {
+    Ok(formatted(state, request, find_guid(state, request, guid)?)?.into())
+}
+
+pub(super) fn ids_of_guid(state: &State, guid: &str) -> Decided {
     let show = |entry: Entry<'_>| json!({"context": entry.subject.context(), "id": entry.version.id});
-    Ok(find_guid(state, request, guid)?.into_iter().map(show).collect::<Value>().into())
+    Ok(guid_holders(state, guid)?.into_iter().map(show).collect::<Value>().into())
 }

@@ -1,5 +1,6 @@
 //! Looks up and registers schemas.
 
+use dohle_schemas::Schema;
 use dohle_security::Operation;
 use serde_json::{Map, Value, json};
 
@@ -15,9 +16,11 @@ use crate::subject::Subject;
 
 pub(super) fn look_up(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
     let filter = Filter::of(request)?;
-    reading::find(state, subject, "latest", filter)?;
-    let found = Candidate::of(state, request, subject)?.find(state, subject, filter);
-    Ok(reading::formatted(state, request, found.ok_or_else(no_schema)?)?.into())
+    let found = reading::in_any_context(state, filter, subject, |subject| {
+        reading::find(state, subject, "latest", filter)?;
+        Candidate::of(state, request, subject)?.find(state, subject, filter).ok_or_else(no_schema)
+    })?;
+    Ok(reading::formatted(state, request, found)?.into())
 }
 
 pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
@@ -92,7 +95,11 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
 
 /// Stores the text as it was sent, and checks no rules, because another registry has accepted it.
 fn import(state: &State, subject: &Subject, candidate: Candidate, id: i32) -> Decided {
-    let mut content = Content { text: candidate.original_text, ..candidate.content.clone() };
+    let mut content = candidate.content.clone();
+    // Clients that ask for text cannot read a descriptor in Base64, which has neither braces nor semicolons.
+    if !matches!(candidate.schema, Schema::Protobuf(_)) || candidate.original_text.contains(['{', ';']) {
+        content.text = candidate.original_text;
+    }
     if let Some(holder) = state.by_id(subject.context(), id) {
         let known = &holder.version.schema.content;
         if *known != content && *known != candidate.content {

@@ -1,8 +1,10 @@
 //! Requests against a topic in memory, which tests can compact and read again.
 
+mod contexts;
 mod deleting;
 mod foreign;
 mod losses;
+mod old_clients;
 mod registering;
 
 use std::collections::HashMap;

@@ -23,6 +23,8 @@ const PAUSE_MS_MAX: i64 = 60_000;
 const FETCH_BYTES: usize = 1024 * 1024;
 /// A writer looks for its own transaction among so many.
 const COMMITS_KEPT: usize = 10_000;
+/// The states before so many losses are served. Each failed attempt at a restore is a further loss.
+const FORMER_STATES_KEPT: usize = 8;
 
 /// A place in the topic.
 #[derive(Clone, Copy, Debug)]
@@ -91,8 +93,8 @@ impl Topic {
                     "the topic of the schema registry is gone; only known ids are still served"
                 );
                 let state = self.state().successor(0);
-                let former = self.contents.take().state;
-                self.contents.replace(Contents { state, former: Some(former), ..Contents::default() });
+                let former = self.contents.take().into_former();
+                self.contents.replace(Contents { state, former, ..Contents::default() });
             }
             let before = Troubles::of(&self.state());
             self.contents.borrow_mut().exists = false;
@@ -160,7 +162,7 @@ impl Topic {
         contents.state.set_guard(has_guard);
         before.former.iter().chain([&before.state]).for_each(|earlier| contents.state.compare_ids(earlier));
         Troubles::of(&before.state).report_new(&contents.state);
-        contents.former = if has_lost_start || has_lost_end { Some(before.state) } else { before.former };
+        contents.former = if has_lost_start || has_lost_end { before.into_former() } else { before.former };
         self.contents.replace(contents);
         self.reloads.notify_one();
         Ok(Cursor { read_at_ms: LiveClock.now_ms(), ..cursor })
@@ -232,6 +234,15 @@ async fn is_unchanged(reader: &mut TopicReader, cursor: Cursor) -> Result<bool, 
 }
 
 impl Contents {
+    /// The former states after a further loss.
+    fn into_former(mut self) -> Vec<State> {
+        if self.state.contexts().next().is_some() {
+            self.former.truncate(FORMER_STATES_KEPT - 1);
+            self.former.insert(0, self.state);
+        }
+        self.former
+    }
+
     /// Applies the records of a batch from the cursor on, and moves it behind them.
     fn take(&mut self, batch: &FetchedBatch, cursor: &mut Cursor) -> Result<(), ClientError> {
         let header = batch.header;
@@ -249,10 +260,10 @@ impl Contents {
             };
             let (offset, record) = (record.offset, Record { key: record.key.unwrap_or_default(), value: record.value });
             self.state.apply(offset, &record, origin);
-            if let Some(former) = &self.former
+            if !self.former.is_empty()
                 && let Some((Key::Schema(subject, number), _)) = Key::decode(&record.key)
             {
-                self.state.compare_version(former, &subject, number);
+                self.former.iter().for_each(|former| self.state.compare_version(former, &subject, number));
             }
         }
         if batch.outcome == Some(TransactionOutcome::Committed) {

@@ -116,6 +116,20 @@ fn id_with_two_schemas_is_named() {
     assert_eq!(registry.call("GET /dohle/status").unwrap()["ambiguous_ids"], json!([{"context": ".", "id": 8}]));
 }
 
+/// Confluent #858 and Karapace #876.
+#[test]
+fn id_with_two_schemas_means_that_of_the_deserializers_subject() {
+    let mut registry = Registry::default();
+    registry.append_foreign(FIRST, value(1, 8, "\"int\""));
+    registry.append_foreign(&FIRST.replace("\"a\"", "\"b\""), value(1, 8, "\"long\""));
+    registry.call("POST /dohle/take-over").unwrap();
+    for subject in ["a", "b"] {
+        assert_eq!(registry.call("GET /schemas/ids/8/schema?subject=a"), Ok(json!("\"int\"")));
+        assert_eq!(registry.call("GET /schemas/ids/8/schema?subject=b"), Ok(json!("\"long\"")));
+        registry.call(&format!("DELETE /subjects/{subject}/versions/1")).unwrap();
+    }
+}
+
 #[test]
 fn emptied_topic_of_another_registry_is_not_written_unasked() {
     let mut registry = Registry::default();

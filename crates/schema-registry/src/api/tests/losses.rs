@@ -74,3 +74,11 @@ fn id_that_its_subject_lacks_needs_the_latest_state() {
     assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=a")), Freshness::Any);
     assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=b")), Freshness::LatestIfAvailable);
 }
+
+#[test]
+fn id_that_the_subject_has_only_in_another_context_needs_the_latest_state() {
+    let mut registry = Registry::default();
+    registry.register(":.staging:a", "\"int\"").unwrap();
+    assert_eq!(freshness(&registry.state, &get("/schemas/ids/1?subject=a")), Freshness::LatestIfAvailable);
+    assert_eq!(freshness(&registry.state, &get("/contexts/.staging/schemas/ids/1?subject=a")), Freshness::Any);
+}

@@ -110,6 +110,18 @@ fn import_chooses_ids_but_never_gives_one_a_second_meaning() {
 }
 
 #[test]
+fn imported_descriptor_is_served_as_text() {
+    let mut registry = Registry::default();
+    let mut body = json!({"schemaType": "PROTOBUF", "schema": r#"syntax = "proto3"; message M {}"#});
+    let text = registry.send("POST /subjects/a/versions", &body).unwrap()["schema"].clone();
+    body["schema"] = registry.call("GET /schemas/ids/1/schema?format=serialized").unwrap();
+    body["id"] = json!(7);
+    registry.send("PUT /mode/b", &json!({"mode": "IMPORT"})).unwrap();
+    registry.send("POST /subjects/b/versions", &body).unwrap();
+    assert_eq!(registry.call("GET /schemas/ids/7/schema"), Ok(text));
+}
+
+#[test]
 fn read_only_mode_still_answers_known_schemas() {
     let mut registry = Registry::default();
     registry.register("a", "\"int\"").unwrap();
