@@ -630,6 +630,17 @@ impl Cluster {
         self.prefer(self.known_node(id).iter());
     }
 
+    /// Takes over the brokers that another client of the same listener knows, and the one that it asks first.
+    pub fn learn_from(&self, other: &Self) {
+        let learned = {
+            let known = other.state();
+            let (cluster_id, nodes, preferred) =
+                (known.cluster_id.clone(), known.nodes.clone(), known.preferred.clone());
+            State { cluster_id, nodes, preferred, ..State::default() }
+        };
+        *self.state() = learned;
+    }
+
     /// Lets [`Route::Any`] lead to the bootstrap address that first accepts a connection. There must be an address.
     pub(crate) async fn prefer_quickest_bootstrap_address(&self) -> Result<(), ClientError> {
         let attempts =

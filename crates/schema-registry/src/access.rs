@@ -297,7 +297,11 @@ impl Access {
             }
             Credentials::Token(token) => properties.set_bearer_token(&token).map_err(|_| refused_login())?,
         }
-        Cluster::new(&properties, CLIENT_ID, |_| {}).map_err(|error| Code::StoreFailed.because(error.message()))
+        let cluster =
+            Cluster::new(&properties, CLIENT_ID, |_| {}).map_err(|error| Code::StoreFailed.because(error.message()))?;
+        // The bootstrap broker may be down, or cut off with accounts and rights that have been removed since.
+        cluster.learn_from(&self.own_cluster);
+        Ok(cluster)
     }
 
     /// Refuses a change unless the brokers say now that the caller has the right.

@@ -6,6 +6,7 @@ mod api;
 mod exchange;
 mod faults;
 mod limits;
+mod logins;
 mod losses;
 mod read_only;
 mod servers;
@@ -28,10 +29,13 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("clients::confluents_tests_for_go_pass", &[Go, Gcc], shipped_tests::of_go),
         trial("ids_survive_killed_instances_and_brokers", &[], faults::kills),
         trial("deleted_topic_stops_new_ids_until_an_operator_chooses", &[], losses::deleted_topic),
+        trial("ids_outlast_a_second_deletion_of_the_topic", &[], losses::second_deletion),
         trial("oversized_body_gets_an_answer", &[], limits::oversized_body),
         trial("foreign_record_stops_changes_until_the_take_over", &[], read_only::foreign_record),
         trial("mirrored_topic_is_read_only_until_the_mirror_stops", &[], read_only::mirrored_topic),
         trial("callers_log_in_and_need_rights", &[Curl], access::logins_and_rights),
+        trial("schemas_and_logins_leave_a_cut_off_broker", &[Curl], logins::cut_off_broker),
+        trial("delayed_refusal_is_no_outage", &[Curl], logins::delayed_refusal),
     ]
 }
 

@@ -1,13 +1,12 @@
-//! Notices a broker that has lost touch with the controller. It goes on naming itself as the topic's leader, and says
-//! that there is nothing new.
+//! Notices a broker that has lost touch with the controller. It goes on naming the former leader of the topic, which
+//! says that there is nothing new, and it knows of no account or right that has been removed since.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use dohle_client::{ClientError, Route};
-use dohle_protocol::messages::MetadataRequest;
 use dohle_protocol::messages::metadata_request::MetadataRequestTopic;
-use dohle_protocol::messages::metadata_response::MetadataResponsePartition;
+use dohle_protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::time::sleep;
 
 use super::Topic;
@@ -16,30 +15,40 @@ use super::Topic;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl Topic {
-    /// Turns to a replica that knows a later leader than the broker that is usually asked.
+    /// Compares the broker that is usually asked with one broker after the other, and turns to one that knows more.
     pub(crate) async fn watch_leader(&self) -> Infallible {
+        let mut round = 0_usize;
         loop {
             sleep(INTERVAL).await;
+            round = round.wrapping_add(1);
             // The follower reports failures.
-            let Ok(Some(usual)) = self.partition_at(Route::Any).await else { continue };
-            for &id in usual.replica_nodes.iter().filter(|id| **id != usual.leader_id) {
-                if matches!(self.partition_at(Route::Node(id)).await, Ok(Some(it)) if it.leader_epoch > usual.leader_epoch)
-                {
+            let Ok(mut usual) = self.metadata_at(Route::Any).await else { continue };
+            // Kafka shuffles them.
+            usual.brokers.sort_by_key(|broker| broker.node_id);
+            if usual.brokers.len() > 1 {
+                let id = usual.brokers[round % usual.brokers.len()].node_id;
+                if self.metadata_at(Route::Node(id)).await.is_ok_and(|other| is_later(&other, &usual)) {
                     self.cluster.turn_to(id);
                 }
             }
         }
     }
 
-    /// `None` if the topic does not exist.
-    async fn partition_at(&self, route: Route) -> Result<Option<MetadataResponsePartition>, ClientError> {
+    async fn metadata_at(&self, route: Route) -> Result<MetadataResponse, ClientError> {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic { name: Some(self.name.clone()), ..Default::default() }]),
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let metadata =
-            self.cluster.without_retries().operation_within("metadata", INTERVAL).call(route, &request).await?;
-        Ok(metadata.topics.into_iter().flat_map(|topic| topic.partitions).next())
+        self.cluster.without_retries().operation_within("metadata", INTERVAL).call(route, &request).await
     }
+}
+
+/// Whether `other` has seen a broker leave, or a later leader. A broker that is cut off still lists itself, while the
+/// others stop listing it, and so nobody turns to it.
+fn is_later(other: &MetadataResponse, usual: &MetadataResponse) -> bool {
+    let epoch = |it: &MetadataResponse| Some(it.topics.first()?.partitions.first()?.leader_epoch);
+    let has_left = |id| other.brokers.iter().all(|broker| broker.node_id != id);
+    usual.brokers.iter().any(|broker| has_left(broker.node_id))
+        || epoch(other).zip(epoch(usual)).is_some_and(|(other, usual)| other > usual)
 }

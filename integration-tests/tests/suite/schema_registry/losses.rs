@@ -33,3 +33,18 @@ pub(super) fn deleted_topic() -> Result<()> {
     ensure!(status["ambiguous_ids"] == json!([{"context": ".", "id": id}]), "{status}");
     Ok(())
 }
+
+/// An operator deletes the topic again after a restore that has gone wrong.
+pub(super) fn second_deletion() -> Result<()> {
+    let broker = broker()?;
+    let observer = Observer::new(&broker.bootstrap())?;
+    let survivor = Instance::start(&broker.bootstrap())?;
+    let mut ids = Vec::new();
+    for (name, next_id) in [("first", 100), ("second", 200)] {
+        ids.push((survivor.api.register(name)?, name));
+        observer.delete_topic("_schemas")?;
+        wait_for("no subjects", PATIENCE, || survivor.api.get("/subjects").ok().filter(|it| *it == json!([])))?;
+        survivor.api.call("PUT /dohle/next-id", &json!({"id": next_id}))?;
+    }
+    ids.iter().try_for_each(|(id, name)| survivor.api.check_id(*id, name))
+}

@@ -25,8 +25,12 @@ pub(super) struct Instance {
 
 impl Instance {
     pub(super) fn start(bootstrap: &str) -> Result<Self> {
+        Self::with_options(bootstrap, &[])
+    }
+
+    pub(super) fn with_options(bootstrap: &str, options: &[&str]) -> Result<Self> {
         let mut command = Command::new(binary()?);
-        command.args(["registry", "--bootstrap-server", bootstrap, "--listen", "127.0.0.1:0"]);
+        command.args(["registry", "--bootstrap-server", bootstrap, "--listen", "127.0.0.1:0"]).args(options);
         let process = Running::start("dohle registry", command)?;
         let line = process.wait_for("the address", PATIENCE, |lines| lines.first().cloned())?;
         Ok(Self { process, api: Api { url: url_in(&line)? } })
