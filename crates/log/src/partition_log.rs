@@ -221,8 +221,8 @@ impl PartitionLog {
     }
 
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns
-    /// the condition for the batch once the coordinator has agreed, or `None` if the batch continues an open
-    /// transaction, so that nobody needs to be asked. `has_own_epoch` tells whether each transaction of the producer
+    /// the condition for the batch once the coordinator has agreed, or `None` if the transaction has a batch in this
+    /// leader epoch, so that nobody needs to be asked. `has_own_epoch` tells whether each transaction of the producer
     /// has a new epoch. If the node has no room for the producer, the condition is one under which the batch is
     /// refused, and sent again.
     pub fn begin_verification(
@@ -231,10 +231,11 @@ impl PartitionLog {
         has_own_epoch: bool,
         now_ms: i64,
     ) -> Option<TransactionCheck> {
-        if self.producers.has_open_transaction(header) {
-            // What looks like a first batch may come from a new instance, whose coordinator has lost the open
-            // transaction in a power cut. Unless the partition is added, its commit would write no marker here.
-            return (has_own_epoch && header.base_sequence <= 0).then_some(TransactionCheck::IsOpenAndAdded);
+        if let Some(last_offset) = self.producers.last_offset_in_transaction(header) {
+            // If a power cut has come since then, the coordinator may have lost that the partition belongs to the
+            // transaction. It would confirm a commit without writing a marker here.
+            let is_inherited = self.reader.leader_epoch_at(last_offset) != self.reader.latest_epoch();
+            return is_inherited.then_some(TransactionCheck::IsOpenAndAdded);
         }
         let is_admitted = self.admit_producer(header, now_ms).is_ok();
         let number = if is_admitted { self.verifications.begin(header, has_own_epoch, now_ms) } else { REFUSED };

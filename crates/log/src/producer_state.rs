@@ -425,10 +425,13 @@ impl ProducerStates {
 
     /// Whether the producer has an open transaction in this epoch.
     pub(crate) fn has_open_transaction(&self, header: &BatchHeader) -> bool {
-        let entry = self.producers.get(&ProducerId(header.producer_id));
-        entry.is_some_and(|entry| {
-            entry.transaction_start.is_some() && entry.epoch == ProducerEpoch(header.producer_epoch)
-        })
+        self.last_offset_in_transaction(header).is_some()
+    }
+
+    /// The offset of the producer's last record, if it has an open transaction in this epoch.
+    pub(crate) fn last_offset_in_transaction(&self, header: &BatchHeader) -> Option<Offset> {
+        let entry = self.in_epoch_of(header)?;
+        entry.transaction_start.map(|start| entry.last().map_or(start, |batch| batch.last_offset))
     }
 
     /// Whether nothing is known of a producer's batches.
