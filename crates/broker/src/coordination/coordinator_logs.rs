@@ -216,11 +216,7 @@ impl PartitionLogs for CoordinatorLogs {
 
     fn flush(&self, led: LedPartition) -> BoxFuture<'_, Result<(), LogAccessError>> {
         Box::pin(async move {
-            let partition = self.led_partition(led)?;
-            let directory = Arc::clone(partition.directory());
-            let flushed = directory.pools().flushes.run(move || partition.flush_log());
-            let flushed = directory.unless_failed(flushed).await.ok_or(LogAccessError::NotLeader)?;
-            flushed.map_err(|error| LogAccessError::Storage(error.to_string()))
+            self.led_partition(led)?.flush().await.map_err(|error| LogAccessError::Storage(error.to_string()))
         })
     }
 

@@ -275,3 +275,37 @@ fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
         }
     });
 }
+
+#[test]
+fn power_cut_leaves_the_log_no_shorter_than_the_start_offset_of_a_new_queue() {
+    simulate_one(10, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
+            for _ in 0..10 {
+                site.write((JOBS, 0), &["earlier"]).await;
+            }
+            let start_offset_min = end_of(site, (JOBS, 0)).await;
+            wait_for_new_job(site, group).await;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            assert!(end_of(site, (JOBS, 0)).await >= start_offset_min, "{group}");
+        }
+    });
+}
+
+#[test]
+fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordinator_has_lost() {
+    simulate_one(11, ONE, async |site| {
+        let case = || Case { id: "billing".to_owned(), versions: Versions::NEWEST, partition: ELSEWHERE };
+        prepare(site, &[case()]).await;
+        let mut producer = case().start(site).await;
+        let kept_end = end_of(site, STATE).await;
+        case().write(site, &mut producer, 2).await.unwrap();
+        lose_from(site, STATE, kept_end).await;
+        case().write(site, &mut producer, 3).await.unwrap();
+        Case { partition: BESIDE_COORDINATOR, ..case() }.write(site, &mut producer, 4).await.unwrap();
+        assert_eq!(persist(async || site.end_transaction(&mut producer, true).await).await, Ok(()));
+        case().assert_committed(site, &[1, 2, 3]).await;
+    });
+}

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use dohle_log::PartitionLog;
 use dohle_model::Offset;
-use dohle_seams::Fault;
+use dohle_seams::{Fault, OffloadExt};
 use parking_lot::Mutex;
 
 use crate::partition::Partition;
@@ -146,6 +146,16 @@ impl Partition {
             }
         }
         Ok(())
+    }
+
+    /// Runs [`Self::flush_log`] on a thread of the log directory.
+    ///
+    /// # Errors
+    /// Returns the disk's error, or one of its own if the directory fails meanwhile.
+    pub async fn flush(self: &Arc<Self>) -> io::Result<()> {
+        let (partition, directory) = (Arc::clone(self), self.directory());
+        let flushed = directory.pools().flushes.run(move || partition.flush_log());
+        directory.unless_failed(flushed).await.unwrap_or_else(|| Err(io::Error::other("the log directory has failed")))
     }
 
     /// Flushes the log without making anyone wait. If a flush is queued already, it serves this request, too.

@@ -66,7 +66,7 @@ impl SharePartition {
         let settings = self.state.lock().settings;
         let mut window = match window {
             Some(window) => window,
-            None => Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?),
+            None => Window::new(self.first_start_offset(settings.auto_offset_reset, latest).await?),
         };
         // Within one leadership, a window has lasted until its pauses were over.
         if delivered_in.is_some() {
@@ -156,6 +156,16 @@ impl SharePartition {
             Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
             None => (reached > reader.log_end_offset()).then_some(inherited_end),
         }
+    }
+
+    /// Returns the offset at which a new share partition begins, once the records before it are on disk. If a power cut
+    /// took them and left the start offset, the group would skip the records that get their offsets.
+    async fn first_start_offset(&self, policy: OffsetReset, latest: Offset) -> Result<Offset, ErrorCode> {
+        let offset = self.reset_offset(policy, latest).await?;
+        if offset > self.log.reader().log_start_offset() {
+            self.log.flush().await.map_err(|_| ErrorCode::KafkaStorageError)?;
+        }
+        Ok(offset)
     }
 
     /// Applies `share.auto.offset.reset`.
