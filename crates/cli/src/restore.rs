@@ -26,7 +26,7 @@ pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
 pub(crate) fn rebuild_manifest(options: &ManifestOptions) -> anyhow::Result<ExitCode> {
     let config = &configuration::load_for_storage(&LiveDisk, &options.config)?;
     with_terminal(async |environment, terminal| {
-        restore::rebuild_manifest(options, &|| open_bucket(config, environment), terminal).await
+        restore::rebuild_manifest(options, &config.topic_defaults, &|| open_bucket(config, environment), terminal).await
     })
 }
 

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use dohle_config::TopicConfig;
 use dohle_metadata::BucketClaim;
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_tiering::{Manifest, RebuiltManifest, RemotePartition, SegmentId, Store, StoredSegment};
 
 use super::command::{OpenBucket, confirm, find};
-use super::{Source, with_progress};
+use super::{Source, plan, with_progress};
 use crate::Terminal;
 
 /// So many segments or gaps are named in one line.
@@ -54,12 +55,13 @@ fn segment(text: &str) -> Result<SegmentId, &'static str> {
         .ok_or("expected the name of a segment's folder, such as 00000000000000000040-2-5f3a9c01")
 }
 
-/// Runs the command.
+/// Runs the command. `defaults` are those in the broker's file.
 ///
 /// # Errors
 /// If it is refused, or the bucket fails. The message is for the user.
 pub async fn rebuild_manifest(
     options: &ManifestOptions,
+    defaults: &TopicConfig,
     open_bucket: OpenBucket<'_>,
     terminal: &mut Terminal<'_>,
 ) -> anyhow::Result<()> {
@@ -82,9 +84,13 @@ pub async fn rebuild_manifest(
              --without, and repeat the command"
         )
     })?;
-    manifest.is_backup = is_compacted(&source, topic_id).await || matches!(&former, Some(Some(it)) if it.is_backup);
+    manifest.is_backup =
+        matches!(&former, Some(Some(it)) if it.is_backup) || is_compacted(&source, topic_id, defaults).await;
     if manifest.is_backup {
         check_one_backup(&manifest, &redundant)?;
+    }
+    if let Some(Some(former)) = &former {
+        succeed(&mut manifest, former);
     }
     match &former {
         None => writeln!(out, "{} is missing.", remote.manifest_key())?,
@@ -92,6 +98,9 @@ pub async fn rebuild_manifest(
         Some(Some(former)) => writeln!(out, "{} lists {}.", remote.manifest_key(), content(former))?,
     }
     writeln!(out, "The new manifest will list {}.", content(&manifest))?;
+    if manifest.offsets.start.0 > 0 && !manifest.is_backup {
+        writeln!(out, "A leader deletes any records before offset {}, also on the disks.", manifest.offsets.start)?;
+    }
     let gaps = manifest.segments_in(manifest.offsets.clone()).filter_map(Result::err);
     let gaps: Vec<_> = gaps.map(|gap| format!("{} to {}", gap.start, gap.end.plus(-1))).collect();
     show(out, "No segment has these offsets, so their readers get an error", &gaps)?;
@@ -108,11 +117,6 @@ pub async fn rebuild_manifest(
     if !options.yes {
         confirm(terminal, "write it")?;
     }
-    if let Some(Some(former)) = &former {
-        // Otherwise, a replaced leader could write it again.
-        manifest.leader_epoch = manifest.leader_epoch.max(former.leader_epoch);
-        manifest.write_count = former.write_count;
-    }
     if let Some(object) = &present {
         let copy = store.key(&format!("kept/manifests/{topic_id}.{}", options.partition));
         store.writable().await?.put(&copy, object.bytes.clone()).await?;
@@ -123,10 +127,20 @@ pub async fn rebuild_manifest(
     Ok(writeln!(terminal.out, "Wrote the manifest. A running leader takes it over by itself.")?)
 }
 
-async fn is_compacted(source: &Source, topic_id: TopicId) -> bool {
+/// Keeps what only the former manifest knows.
+pub(super) fn succeed(manifest: &mut Manifest, former: &Manifest) {
+    // Otherwise, a replaced leader could write it again.
+    manifest.leader_epoch = manifest.leader_epoch.max(former.leader_epoch);
+    manifest.write_count = former.write_count;
+    // If the first segments are lost, a later start would make the replicas delete their copies, too.
+    if !manifest.is_backup {
+        manifest.offsets.start = manifest.offsets.start.min(former.offsets.start);
+    }
+}
+
+pub(super) async fn is_compacted(source: &Source, topic_id: TopicId, defaults: &TopicConfig) -> bool {
     let Ok((.., image)) = source.metadata().await else { return false };
-    let policy = image.topic_by_id(topic_id).and_then(|topic| image.topic_override(&topic.name, "cleanup.policy"));
-    policy.is_some_and(|policy| policy.contains("compact"))
+    image.topic_by_id(topic_id).is_some_and(|topic| plan::is_compacted(&image, topic, defaults))
 }
 
 /// Refuses the segments of several backups, which might fit together by their offsets, and still lack tombstones.

@@ -69,7 +69,7 @@ impl StoredTails {
 }
 
 /// `defaults` are those in the file of a new broker, which the defaults in the metadata override.
-fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
+pub(super) fn is_compacted(image: &Image, topic: &TopicImage, defaults: &TopicConfig) -> bool {
     let mut overrides = image.topic_overrides(&topic.name);
     if let Some(policy) = image.broker_overrides(None).remove("log.cleanup.policy") {
         overrides.entry("cleanup.policy".to_owned()).or_insert(policy);

@@ -122,6 +122,28 @@ fn objects(bucket: &SimulatedBucket) -> Vec<Option<Bytes>> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn rebuilt_manifest_is_that_of_a_backup_if_the_brokers_compact_by_default() {
+    let bucket = SimulatedBucket::new(1);
+    former_cluster(&bucket, "old").await;
+    let source = Source::find(bucket as _, None).await.unwrap();
+    let compacting = config("controller.quorum.bootstrap.servers=localhost:9093\nlog.cleanup.policy=compact\n");
+    let local = TopicId(Uuid([2; 16]));
+    assert!(manifest::is_compacted(&source, local, &compacting.topic_defaults).await);
+    assert!(!manifest::is_compacted(&source, local, &config("").topic_defaults).await);
+    assert!(!manifest::is_compacted(&source, ORDERS, &compacting.topic_defaults).await);
+}
+
+#[test]
+fn rebuilt_manifest_begins_no_later_than_the_former_one() {
+    let from = |start| Manifest { offsets: Offset(start)..Offset(30), ..Manifest::default() };
+    for (first_stored, expected) in [(0, 0), (10, 5)] {
+        let mut rebuilt = from(first_stored);
+        manifest::succeed(&mut rebuilt, &from(5));
+        assert_eq!(rebuilt, from(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn plans_refusals_and_rehearsals_leave_the_bucket_unchanged() {
     let (bucket, disk) = (SimulatedBucket::new(1), SimulatedDisk::new(1));
     former_cluster(&bucket, "old").await;
