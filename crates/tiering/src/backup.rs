@@ -120,6 +120,8 @@ pub struct BackupWriter {
     is_after_start: bool,
     /// The hash, the version and the time of the last write, if that has succeeded.
     written: Option<(u64, Version, Instant)>,
+    /// The store's count before that write.
+    doubt_count: u32,
     /// Since when the stored backup is ahead of this writer, and whether a copy of it is kept.
     behind: Option<(Instant, bool)>,
 }
@@ -128,7 +130,7 @@ impl BackupWriter {
     /// `rebuilt_at` is the first metadata offset of a rebuilt quorum, and otherwise 0.
     #[must_use]
     pub fn new(subject: Subject, rebuilt_at: i64) -> Self {
-        Self { subject, rebuilt_at, is_after_start: false, written: None, behind: None }
+        Self { subject, rebuilt_at, is_after_start: false, written: None, doubt_count: 0, behind: None }
     }
 
     /// Sets whether this process has yet to store a backup of the subject. It cannot tell whether its disks are older
@@ -147,7 +149,8 @@ impl BackupWriter {
         let mut hasher = DefaultHasher::new();
         hasher.write(&backup.content);
         let hash = hasher.finish();
-        self.written.take_if(|(.., at)| at.elapsed() >= REFRESH_INTERVAL);
+        let former_doubt_count = std::mem::replace(&mut self.doubt_count, store.doubt_count());
+        self.written.take_if(|(.., at)| at.elapsed() >= REFRESH_INTERVAL || former_doubt_count != self.doubt_count);
         if self.written.as_ref().is_some_and(|(stored, ..)| *stored == hash) {
             return Ok(());
         }

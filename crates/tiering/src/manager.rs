@@ -278,10 +278,6 @@ impl RemoteLogManager {
 
     pub(crate) fn note_look(&self, result: Result<(), TieringError>) {
         self.is_waiting.store(false, Ordering::Relaxed);
-        if matches!(result, Err(TieringError::ForeignToken(_))) {
-            // A claim moves all tails away.
-            self.replicas().iter().for_each(|replica| replica.progress.lock().forget_tails());
-        }
         let (bucket, before) = (&self.bucket, std::mem::replace(&mut *self.problem.lock(), result.clone().err()));
         let is_news =
             |error: &TieringError| matches!(before, None | Some(TieringError::NotReady)) || error.needs_operator();

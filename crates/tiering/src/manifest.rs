@@ -355,7 +355,10 @@ impl Manifest {
     }
 
     /// Sets aside for good what it lists in the place of local records, because another cluster may have uploaded it.
+    /// Nor do that cluster's deletions count for them, since it may have had other records at these offsets.
     pub(crate) fn distrust(&mut self, log: &LocalLog) {
+        self.offsets.start = self.offsets.start.min(log.start.max(log.local_base));
+        self.forget_cleared();
         let trusted_end = log.local_base.clamp(self.offsets.start, self.offsets.end);
         self.set_aside_from(trusted_end);
         self.offsets.end = trusted_end;

@@ -63,7 +63,11 @@ impl ReplicaTask {
             }
             // A round or two may fail around each change of the leader.
             if let (Err(error), 2..) = (&result, failures) {
-                self.replica.warn(error, "cannot upload or delete segments; retrying");
+                let message = match self.partition.restoring_epoch() {
+                    Some(_) => "the partition is offline until its leader has read the bucket; retrying",
+                    None => "cannot upload or delete segments; retrying",
+                };
+                self.replica.warn(error, message);
             }
             failures = if result.is_err() { failures + 1 } else { 0 };
             let has_more = result == Ok(Backlog::More);
@@ -107,8 +111,10 @@ impl ReplicaTask {
         let reader = self.partition.reader();
         let epoch = self.partition.leader_epoch();
         let duty = self.replica.duty(&self.partition);
-        if leadership.as_ref().map(|it| (it.epoch(), it.duty)) != epoch.map(|epoch| (epoch, duty)) {
-            *leadership = epoch.map(|epoch| Leadership::new(epoch, duty));
+        let doubt_count = self.replica.services.store.get().map_or(0, |store| store.doubt_count());
+        let known = leadership.as_ref().map(|it| (it.epoch(), it.duty, it.doubt_count));
+        if known != epoch.map(|epoch| (epoch, duty, doubt_count)) {
+            *leadership = epoch.map(|epoch| Leadership::new(epoch, duty, doubt_count));
             *self.replica.progress.lock() = Progress::of(epoch);
         }
         if let Some(epoch) = self.partition.restoring_epoch() {

@@ -8,7 +8,7 @@
 //! different records, so for a while the object says that the newest uploads cannot be trusted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use dohle_bucket::Version;
@@ -18,7 +18,7 @@ use dohle_protocol::messages::RenewBucketTokenRequest;
 use dohle_seams::{RandomnessExt, jitter};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::TieringError;
 use crate::removal::BucketRemoval;
@@ -46,15 +46,24 @@ pub trait TokenController: Send + Sync + std::fmt::Debug {
 /// What a broker knows of its cluster's tokens.
 #[derive(Debug)]
 pub(crate) struct KnownTokens {
+    started: Instant,
     at_start: BucketTokens,
     newest: watch::Sender<BucketTokens>,
     /// Whether the object had the time of a claim when it was last read.
     is_freshly_claimed: AtomicBool,
+    /// See [`Store::doubt_count`].
+    doubt_count: AtomicU32,
 }
 
 impl KnownTokens {
     pub(crate) fn new(at_start: BucketTokens) -> Self {
-        Self { at_start, newest: watch::Sender::new(at_start), is_freshly_claimed: AtomicBool::new(false) }
+        Self {
+            started: Instant::now(),
+            at_start,
+            newest: watch::Sender::new(at_start),
+            is_freshly_claimed: AtomicBool::new(false),
+            doubt_count: AtomicU32::new(0),
+        }
     }
 
     pub(crate) fn set(&self, tokens: BucketTokens) {
@@ -100,7 +109,8 @@ impl Store {
         let parsed = object.as_ref().map(|object| parse(&object.bytes));
         let current = parsed.flatten().filter(|(generation, ..)| *generation >= self.claim().generation);
         let (token, claimed_ms) = (current.map(|it| it.1), current.and_then(|it| it.2));
-        known.is_freshly_claimed.store(claimed_ms.is_some(), Ordering::Release);
+        let was_claimed = known.is_freshly_claimed.swap(claimed_ms.is_some(), Ordering::AcqRel);
+        known.doubt_count.fetch_add((claimed_ms.is_some() && !was_claimed).into(), Ordering::AcqRel);
         let mut newest = known.newest.subscribe();
         let is_explained = before.explain(token)
             || timeout(METADATA_DELAY_MAX, newest.wait_for(|tokens| tokens.explain(token))).await.is_ok();
@@ -110,6 +120,7 @@ impl Store {
             Some(_) => Some(TieringError::ForeignToken(key)),
             None => Some(TieringError::MissingToken(key)),
         };
+        known.doubt_count.fetch_add(objection.is_some().into(), Ordering::AcqRel);
         Ok(StoredToken { token, claimed_ms, version: object.map(|object| object.version), objection })
     }
 
@@ -130,6 +141,12 @@ impl Store {
     /// The answer is as recent as the last call of [`Self::writable`].
     pub(crate) fn is_freshly_claimed(&self) -> bool {
         self.tokens.as_ref().is_some_and(|known| known.is_freshly_claimed.load(Ordering::Acquire))
+    }
+
+    /// Changes whenever the token is missing, foreign or newly claimed. What this broker has written before may then be
+    /// gone or replaced.
+    pub(crate) fn doubt_count(&self) -> u32 {
+        self.tokens.as_ref().map_or(0, |known| known.doubt_count.load(Ordering::Acquire))
     }
 
     /// Reads the token, and returns why it forbids writes, if it does.
@@ -168,7 +185,9 @@ impl Services {
         };
         let now_ms = self.environment.clock.now_ms();
         let distrust = self.config().retry_backoff_max.saturating_mul(DISTRUST_PAUSES);
-        let claimed_ms = stored.claimed_ms.filter(|ms| Duration::from_millis(now_ms.abs_diff(*ms)) < distrust);
+        // The cluster may have been stopped since, in order to rebuild its quorum.
+        let time_for_leaders = |ms: i64| Duration::from_millis(now_ms.abs_diff(ms)).min(known.started.elapsed());
+        let claimed_ms = stored.claimed_ms.filter(|ms| time_for_leaders(*ms) < distrust);
         store.write_token(token, claimed_ms, stored.version.as_ref()).await?;
         store.forget_token_check();
         self.look_again.notify_one();

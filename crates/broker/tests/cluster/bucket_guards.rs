@@ -8,10 +8,12 @@ use dohle_metadata::BucketClaim;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_seams::Disk;
+use dohle_seams::simulated::SeededRandomness;
 use dohle_tiering::{Manifest, RebuiltManifest, Store};
 use tokio::time::sleep;
 
 use crate::archive::ARCHIVE;
+use crate::recovery::{rebuild_quorum, write_back};
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, UNCLEAN};
 use crate::site::records::LATEST;
@@ -60,11 +62,7 @@ fn uncleanly_elected_replica_waits_for_the_bucket_and_continues_after_it() {
         leave_follower_behind(site).await;
         site.start(3).await;
         site.make_leader(PARTITION, 3, UNCLEAN).await;
-        sleep(ROUNDS).await;
-        // The first request goes to the former leader.
-        for _ in 0..2 {
-            assert!(site.list_offset(PARTITION, LATEST).await.is_err());
-        }
+        assert_offline(site).await;
         site.objects().bucket.set_outage(false);
         site.write(PARTITION, &["k"]).await;
         site.start(2).await;
@@ -85,6 +83,54 @@ fn operator_can_waive_the_wait_for_the_bucket() {
         assert_eq!(site.list_offset(PARTITION, LATEST).await, Ok(5));
         site.objects().bucket.set_outage(false);
         wait_for(async || site.manifest(PARTITION).await.set_aside.len(), |count| *count == 2).await;
+    });
+}
+
+/// The elected replica serves nobody.
+async fn assert_offline(site: &Site<'_>) {
+    sleep(ROUNDS).await;
+    // The first request goes to the former leader.
+    for _ in 0..2 {
+        assert!(site.list_offset(PARTITION, LATEST).await.is_err());
+    }
+}
+
+#[test]
+fn empty_replica_waits_for_the_bucket_and_its_manifest_in_spite_of_a_waiver() {
+    simulate_with_bucket(1, Layout { properties: "remote.log.election.wait.ms=0\n", ..LAYOUT }, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        let bucket = &site.objects().bucket;
+        bucket.set_outage(true);
+        site.replace_disks(PARTITION, &[3, 2]).await;
+        assert_offline(site).await;
+
+        let key = site.objects().manifest_key(site.topic_id(ARCHIVE).await, 0).unwrap();
+        let manifest = bucket.remove(&key).unwrap();
+        bucket.set_outage(false);
+        assert_offline(site).await;
+        bucket.insert(&key, manifest);
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..9]);
+    });
+}
+
+#[test]
+fn empty_replica_takes_no_partition_for_empty_in_a_bucket_without_the_token() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        sleep(2 * ROUNDS).await;
+        site.world().set_bucket(3, &SimulatedBucket::new(2));
+        site.replace_disks(PARTITION, &[3, 2]).await;
+        assert_offline(site).await;
+
+        site.kill(3);
+        site.world().set_bucket(3, &site.objects().bucket);
+        site.elect_after_outage(PARTITION, 3).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..9]);
     });
 }
 
@@ -200,6 +246,92 @@ fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
         wait_for(async || site.world().disk(1).facts(first_segment).unwrap(), Option::is_none).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
         assert!(!site.manifest(PARTITION).await.set_aside.is_empty());
+    });
+}
+
+#[test]
+fn claim_keeps_the_local_records_whose_offsets_a_copy_has_deleted() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_local_start(site, 1, 3).await;
+        site.stop(1).await;
+        let original = site.world().disk(1).snapshot();
+        site.start(1).await;
+        site.write(PARTITION, &["x"; 6]).await;
+        site.delete_records(PARTITION, 8).await.unwrap();
+        wait_for(async || site.manifest(PARTITION).await.offsets.start.0, |start| *start == 8).await;
+        sleep(2 * ROUNDS).await;
+        site.kill(1);
+
+        site.world().swap_disk(1, original);
+        site.start(1).await;
+        site.write(PARTITION, &VALUES[4..]).await;
+        assert!(site.claim_bucket().await);
+        sleep(2 * ROUNDS).await;
+        wait_for_local_start(site, 1, 9).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[3..]);
+    });
+}
+
+#[test]
+fn rebuild_after_a_claim_adopts_neither_the_records_nor_the_deletions_of_a_copy() {
+    for start in [0, 8] {
+        simulate_with_bucket(1, ONE, async |site| {
+            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+            create(site).await;
+            site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+            site.write(PARTITION, &VALUES[..4]).await;
+            wait_for_local_start(site, 1, 3).await;
+            site.stop(1).await;
+            let original = site.world().disk(1).snapshot();
+            // The copy gets later leader epochs than the original.
+            for _ in 0..3 {
+                site.start(1).await;
+                site.write(PARTITION, &["x"; 2]).await;
+                site.delete_records(PARTITION, start.min(site.read(PARTITION).await.end)).await.unwrap();
+                sleep(2 * ROUNDS).await;
+                site.stop(1).await;
+            }
+            assert_eq!(site.objects().manifest(site.objects().exempt.get().unwrap(), 0).offsets.start.0, start);
+
+            site.world().swap_disk(1, original);
+            site.start(1).await;
+            assert!(site.claim_bucket().await);
+            let problem = async || site.bucket_status(1, None).await.entries.remove(0).problem;
+            wait_for(problem, |it| it.as_ref().is_some_and(|it| it.contains("later leader epoch"))).await;
+            site.kill(1);
+            write_back(site.world().disk(1));
+            sleep(6 * ROUNDS).await;
+            rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+            site.start(1).await;
+            wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |end| *end <= 4).await;
+            assert_eq!(site.read(PARTITION).await.values(), VALUES[if start == 0 { 0 } else { 3 }..4]);
+        });
+    }
+}
+
+#[test]
+fn running_cluster_keeps_its_records_beside_an_emptied_bucket_and_uploads_them_after_a_claim() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        let settings =
+            [("remote.storage.enable", "true"), ("internal.segment.bytes", "220"), ("local.retention.ms", "50000")];
+        site.create_topic(ARCHIVE, 1, &settings).await;
+        site.write(PARTITION, &VALUES).await;
+        wait_for_upload(site, 9).await;
+        sleep(2 * ROUNDS).await;
+        let bucket = &site.objects().bucket;
+        bucket.keys().iter().for_each(|key| drop(bucket.remove(key)));
+        sleep(4 * ROUNDS).await;
+        assert_eq!(site.first_segment(1, PARTITION), 0);
+
+        assert!(site.claim_bucket().await);
+        wait_for_local_start(site, 1, 10).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+        wait_for(async || bucket.keys(), |keys| keys.iter().any(|key| key.ends_with("/backups/metadata"))).await;
     });
 }
 

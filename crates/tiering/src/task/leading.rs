@@ -25,10 +25,12 @@ struct Claim {
     summary: RemoteSummary,
 }
 
-/// What a task knows within one leader epoch and one duty.
+/// What a task knows within one leader epoch and one duty, until the token casts doubt on it.
 pub(super) struct Leadership {
     epoch: LeaderEpoch,
     pub(super) duty: Duty,
+    /// The store's count when this began.
+    pub(super) doubt_count: u32,
     /// `None` at first, and after a write has failed.
     claim: Option<Claim>,
     /// Whether uploads are off, and the manifest was found without segments.
@@ -41,10 +43,11 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    pub(super) fn new(epoch: LeaderEpoch, duty: Duty) -> Self {
+    pub(super) fn new(epoch: LeaderEpoch, duty: Duty, doubt_count: u32) -> Self {
         Self {
             epoch,
             duty,
+            doubt_count,
             claim: None,
             is_emptied: false,
             garbage: Garbage::new(),

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
+use dohle_metadata::founding::Founding;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_replication::RestoredStart;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -30,6 +31,8 @@ pub(super) struct Wait {
     since: Instant,
     /// Whether the operator's time limit has passed.
     is_waived: bool,
+    /// Whether it has, and the log could lead without the bucket when this attempt began.
+    is_hurried: bool,
     /// The first segment of the backup with whose beginning the log has been filled.
     backup: Option<SegmentId>,
 }
@@ -37,7 +40,7 @@ pub(super) struct Wait {
 impl Wait {
     /// Even a limit of 0 leaves a working bucket the time to answer.
     async fn limit<T>(&self, request: impl Future<Output = Result<T, TieringError>>) -> Result<T, TieringError> {
-        if !self.is_waived {
+        if !self.is_hurried {
             return request.await;
         }
         let slow = || BucketError::Unavailable(format!("the bucket takes more than {RESTORING_PAUSE_MAX:?}")).into();
@@ -49,10 +52,17 @@ impl ReplicaTask {
     /// Makes one attempt, and begins to lead if that has succeeded or the operator's time limit has passed.
     pub(super) async fn restore(&self, epoch: LeaderEpoch, wait: &mut Option<Wait>) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
-        let wait = wait.get_or_insert(Wait { epoch, since: Instant::now(), is_waived: false, backup: None });
+        let wait = wait.get_or_insert(Wait {
+            epoch,
+            since: Instant::now(),
+            is_waived: false,
+            is_hurried: false,
+            backup: None,
+        });
         wait.is_waived =
             self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
-        let is_empty = self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored();
+        wait.is_hurried = wait.is_waived && self.can_do_without_bucket();
+        let is_empty = self.is_empty();
         let own_end = self.log_end().offset;
         let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
@@ -63,7 +73,8 @@ impl ReplicaTask {
             Err(error) if !is_empty && (error.is_damage() || matches!(error, TieringError::LaterLeader(_))) => {
                 self.replica.warn(&error, "cannot continue after the remote records");
             }
-            Err(error) if wait.is_waived => tracing::warn!(
+            // The manifest of an empty log would turn the segments of a lost one into garbage.
+            Err(error) if wait.is_waived && !error.is_damage() && self.can_do_without_bucket() => tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 %error,
                 "leading without an answer from the bucket, as remote.log.election.wait.ms permits; any later remote \
@@ -72,6 +83,19 @@ impl ReplicaTask {
             Err(error) => return Err(error),
         }
         self.on_disk(move |partition| partition.finish_restoring(epoch)).await
+    }
+
+    /// Whether the log has no records of its own.
+    fn is_empty(&self) -> bool {
+        self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored()
+    }
+
+    /// Whether an operator can let this log lead as it is. A half-filled one may have deleted keys, and an empty one
+    /// would hide all remote records. But an empty compacted log may merely have been restarted.
+    fn can_do_without_bucket(&self) -> bool {
+        let reader = self.partition.reader();
+        let expects_records = self.partition.config().remote_storage_enable || self.is_restored();
+        !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
     }
 
     /// Older disks and a copy that has won look the same. Leaving the records out would lose them in the first case.
@@ -130,14 +154,35 @@ impl ReplicaTask {
         let manifest = match remote.manifest().await? {
             Some((manifest, _)) => manifest,
             None if remote.stored_segments().await?.is_empty() => {
-                // In another bucket than that of a restored cluster, every partition would seem empty.
+                // In another bucket than the cluster's, every partition would seem empty.
                 remote.store.owner().await?;
-                Manifest::default()
+                match remote.store.check_token().await? {
+                    Some(error @ TieringError::MissingToken(_)) => return Err(error),
+                    _ => Manifest::default(),
+                }
             }
             // A new manifest would turn the last copy of the records into garbage.
             None => return Err(TieringError::Missing(remote.manifest_key())),
         };
-        if manifest.leader_epoch > epoch { Err(TieringError::LaterLeader(manifest.leader_epoch)) } else { Ok(manifest) }
+        if manifest.leader_epoch > epoch {
+            return Err(TieringError::LaterLeader(manifest.leader_epoch));
+        }
+        Ok(if !self.is_empty() && self.may_be_foreign(&manifest).await? { Manifest::default() } else { manifest })
+    }
+
+    /// Whether an operator has claimed the bucket and then rebuilt the quorum, and no leader has written the manifest
+    /// since. That is the way to take over the later leader epochs of a copy.
+    async fn may_be_foreign(&self, manifest: &Manifest) -> Result<bool, TieringError> {
+        let image = self.replica.services.image.load_full();
+        let rebuild = image.founding().and_then(Founding::rebuild);
+        if rebuild.is_none_or(|rebuild| rebuild.leader_epoch <= manifest.leader_epoch) {
+            return Ok(false);
+        }
+        let remote = self.replica.remote()?;
+        match remote.store.writable().await {
+            Err(error @ TieringError::Bucket(_)) => Err(error),
+            _ => Ok(remote.store.is_freshly_claimed()),
+        }
     }
 
     async fn continue_after_segments(&self, wait: &Wait, state: Option<LogState>) -> Result<(), TieringError> {
