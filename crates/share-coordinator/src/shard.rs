@@ -89,6 +89,7 @@ impl ShareShard {
     }
 
     fn operate(&mut self, key: SharePartitionKey, operation: Operation, now_ms: i64, effects: &mut Effects<Self>) {
+        let is_initialization = matches!(operation, Operation::Initialize(..));
         let value = match operation {
             Operation::Initialize(state, responder) => {
                 answer(self.initialize(&key, state, now_ms, &mut effects.memory), responder, effects)
@@ -103,9 +104,9 @@ impl ShareShard {
             Operation::ReadSummary(responder) => answer(self.read_summary(&key), responder, effects),
         };
         if let Some(value) = value {
-            if self.sets_first_start_offset(&key, &value) {
-                // Any other record that a power cut takes only repeats jobs. Without this one, the group would start
-                // by `share.auto.offset.reset` again, and skip those that wait.
+            // If a power cut takes any other record, jobs are only repeated. Without one of these, the group would skip
+            // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
+            if has_start_offset(&value) && (is_initialization || self.lacks_start_offset(&key)) {
                 effects.flush();
             }
             self.unapplied.insert(key.clone());
@@ -113,14 +114,8 @@ impl ShareShard {
         }
     }
 
-    fn sets_first_start_offset(&self, key: &SharePartitionKey, value: &RecordValue) -> bool {
-        let start_offset = match value {
-            RecordValue::Snapshot(snapshot) => snapshot.start_offset,
-            RecordValue::Update(update) => update.start_offset,
-            RecordValue::Tombstone => UNINITIALIZED_START_OFFSET,
-        };
-        let is_unset = |state: &StoredState| state.summary().start_offset == UNINITIALIZED_START_OFFSET;
-        start_offset != UNINITIALIZED_START_OFFSET && self.states.get(key).is_none_or(is_unset)
+    fn lacks_start_offset(&self, key: &SharePartitionKey) -> bool {
+        self.states.get(key).is_none_or(|state| state.summary().start_offset == UNINITIALIZED_START_OFFSET)
     }
 
     // The operations check their conditions in Kafka's order, which decides about the error if several fail.
@@ -262,6 +257,14 @@ fn answer<T: Send + 'static>(
     };
     effects.reply(responder, reply);
     value
+}
+
+fn has_start_offset(value: &RecordValue) -> bool {
+    match value {
+        RecordValue::Snapshot(snapshot) => snapshot.start_offset != UNINITIALIZED_START_OFFSET,
+        RecordValue::Update(update) => update.start_offset != UNINITIALIZED_START_OFFSET,
+        RecordValue::Tombstone => false,
+    }
 }
 
 /// The memory of a share partition without batches.
