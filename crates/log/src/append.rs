@@ -90,7 +90,7 @@ impl PartitionLog {
                 continue;
             }
             let marker = batch.header.is_control().then(|| TransactionMarker::decode(&batch.bytes)).flatten();
-            if let Some(known) = self.check_producer(batch, marker, leader_epoch, now_ms) {
+            if let Some(known) = self.check_producer(batch, marker, now_ms) {
                 if known.is_ok() {
                     write.duplicates.push(index);
                 }
@@ -130,7 +130,6 @@ impl PartitionLog {
         &mut self,
         batch: &ValidatedBatch,
         marker: Option<TransactionMarker>,
-        leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Option<AppendResult> {
         let header = &batch.header;
@@ -154,7 +153,7 @@ impl PartitionLog {
             };
         }
         if let Some(known) = self.producers.duplicate_of(header)
-            && self.is_retry(batch, known.first_offset(), leader_epoch)
+            && self.is_retry(batch, known.first_offset())
         {
             self.producers.note_retry(ProducerId(header.producer_id));
             // As in Kafka, the timestamp is returned regardless of who set it.
@@ -167,7 +166,7 @@ impl PartitionLog {
         let error = checked.err()?;
         if matches!(error, ProducerStateError::OutOfOrder { .. }) {
             match self.search_duplicate(header) {
-                Ok(Some(it)) if self.is_retry(batch, Offset(it.base_offset), leader_epoch) => {
+                Ok(Some(it)) if self.is_retry(batch, Offset(it.base_offset)) => {
                     self.producers.note_retry(ProducerId(header.producer_id));
                     return known_at(Offset(it.base_offset), Offset(it.last_offset()), it.max_timestamp);
                 }

@@ -7,7 +7,7 @@
 use std::io;
 
 use bytes::Bytes;
-use dohle_model::{LeaderEpoch, Offset};
+use dohle_model::Offset;
 use dohle_protocol::record_batch::{BatchHeader, Record, records_within};
 use dohle_protocol::validation::ValidatedBatch;
 
@@ -31,13 +31,10 @@ impl PartitionLog {
     /// A coordinator that has lost the end of its log in a power cut can give an epoch out twice, and the first holder
     /// may have left a transaction open here. Only the records tell the two apart. In doubt the answer is no, which
     /// costs the producer an abort instead of its records.
-    pub(crate) fn is_retry(&self, batch: &ValidatedBatch, offset: Offset, leader_epoch: LeaderEpoch) -> bool {
+    pub(crate) fn is_retry(&self, batch: &ValidatedBatch, offset: Offset) -> bool {
         let end = self.reader.log_end_offset();
-        // No power cut of all replicas has come between two batches of one leader epoch.
-        if !batch.header.is_transactional()
-            || offset >= end
-            || self.reader.leader_epoch_at(offset) == Some(leader_epoch)
-        {
+        // A batch beyond the end is part of the same write.
+        if !batch.header.is_transactional() || offset >= end {
             return true;
         }
         let Ok(slice) = self.reader.read(offset, 1, end, true, Waiting::ForDisk) else { return false };

@@ -221,7 +221,7 @@ impl PartitionLog {
     }
 
     /// Begins to ask the transaction coordinator whether the producer of a batch may begin a transaction here. Returns
-    /// the condition for the batch once the coordinator has agreed, or `None` if the transaction has a batch in this
+    /// the condition for the batch once the coordinator has agreed, or `None` if it continues a transaction of this
     /// leader epoch, so that nobody needs to be asked. `has_own_epoch` tells whether each transaction of the producer
     /// has a new epoch. If the node has no room for the producer, the condition is one under which the batch is
     /// refused, and sent again.
@@ -232,10 +232,12 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Option<TransactionCheck> {
         if let Some(last_offset) = self.producers.last_offset_in_transaction(header) {
-            // If a power cut has come since then, the coordinator may have lost that the partition belongs to the
-            // transaction. It would confirm a commit without writing a marker here.
+            // In a power cut, the coordinator may have lost that the partition belongs to the transaction. It would
+            // confirm a commit without writing a marker here. A new leader epoch hints at that, and so does a
+            // transaction that seems to begin again.
             let is_inherited = self.reader.leader_epoch_at(last_offset) != self.reader.latest_epoch();
-            return is_inherited.then_some(TransactionCheck::IsOpenAndAdded);
+            let begins_again = has_own_epoch && header.base_sequence <= 0;
+            return (is_inherited || begins_again).then_some(TransactionCheck::IsOpenAndAdded);
         }
         let is_admitted = self.admit_producer(header, now_ms).is_ok();
         let number = if is_admitted { self.verifications.begin(header, has_own_epoch, now_ms) } else { REFUSED };

@@ -5,6 +5,7 @@ use std::time::Duration;
 use dohle_protocol::ErrorCode;
 
 use crate::billing::{JOBS, end_of, persist, wait_for_job, wait_for_new_job};
+use crate::client::Client;
 use crate::finding::Role;
 use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until};
 use crate::slow_disks::Pace;
@@ -307,5 +308,38 @@ fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordina
         Case { partition: BESIDE_COORDINATOR, ..case() }.write(site, &mut producer, 4).await.unwrap();
         assert_eq!(persist(async || site.end_transaction(&mut producer, true).await).await, Ok(()));
         case().assert_committed(site, &[1, 2, 3]).await;
+    });
+}
+
+/// A partition outside the rack of the coordinator's replicas keeps its leader epoch.
+#[test]
+fn other_records_with_the_same_sequences_are_refused_within_a_leader_epoch() {
+    simulate_one(12, ONE, async |site| {
+        site.create_topic(ELSEWHERE.0, 2, &[]).await;
+        let mut producer = site.transactional_producer("billing", Versions::LIBRDKAFKA).await;
+        let twin = producer.clone();
+        let first = persist(async || site.send_in_transaction(&mut producer, ELSEWHERE, &["first"]).await).await;
+        assert_eq!(first, Ok(0));
+        let send = async |value| site.send_in_transaction(&mut twin.clone(), ELSEWHERE, &[value]).await;
+        assert_eq!(send("other").await, Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(send("first").await, Ok(0), "a retry has a new timestamp");
+    });
+}
+
+#[test]
+fn reset_of_a_queue_outlasts_a_power_cut() {
+    simulate_one(13, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        site.write((JOBS, 0), &["first", "second"]).await;
+        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
+            for offset in [2, 1] {
+                let reset = async |client: &mut Client| client.alter_share_offset(group, JOBS, offset).await;
+                until(async || site.ask(Role::GroupCoordinator(group), reset).await).await;
+            }
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            wait_for_job(site, group, 1).await;
+        }
     });
 }

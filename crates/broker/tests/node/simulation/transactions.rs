@@ -53,7 +53,7 @@ fn result(error_code: i16) -> Result<(), i16> {
 }
 
 /// A producer with a transactional id. All requests can fail with the broker's error code.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Producer {
     pub transactional_id: String,
     pub id: i64,
