@@ -14,9 +14,11 @@ pub(crate) fn is_old_client(headers: &HeaderMap) -> bool {
 
 /// Reduces an answer to the members that Confluent's registry has had before its version 8.
 pub(crate) fn remove_newer_members(request: &ApiRequest, answer: &mut Value) {
+    // Since Confluent 7.5, a serializer applies the rules and tags that it gets in the answer to its registration.
+    let has_rules_or_metadata = ["ruleSet", "metadata"].iter().any(|name| answer.get(name).is_some());
     let newer: &[&str] = match (request.method.as_str(), &request.segments()[..]) {
-        ("POST", ["subjects", _, "versions"]) => {
-            &["version", "guid", "schema", "schemaType", "references", "metadata", "ruleSet"]
+        ("POST", ["subjects", _, "versions"]) if !has_rules_or_metadata => {
+            &["version", "guid", "schema", "schemaType", "references"]
         }
         ("GET", ["schemas", "ids", _]) => &["subject", "version", "id", "guid", "deleted"],
         (_, ["subjects", ..] | ["schemas"]) => &["guid", "deleted"],

@@ -1,5 +1,5 @@
-use hyper::HeaderMap;
 use hyper::header::{HeaderValue, USER_AGENT};
+use hyper::{HeaderMap, Method};
 use serde_json::json;
 
 use super::Registry;
@@ -23,6 +23,22 @@ fn old_client_gets_only_the_members_that_it_knows() {
         let request = ApiRequest::new(method.parse().unwrap(), &address.parse().unwrap(), Default::default()).unwrap();
         remove_newer_members(&request, &mut answer);
         assert_eq!(answer, expected, "{line}");
+    }
+}
+
+#[test]
+fn old_serializer_gets_the_rules_and_the_metadata_of_its_schema() {
+    for (name, member) in [
+        ("ruleSet", json!({"domainRules": [{"name": "mask", "kind": "TRANSFORM", "mode": "WRITE"}]})),
+        ("metadata", json!({"tags": {"Order.card": ["PII"]}})),
+    ] {
+        let mut registry = Registry::default();
+        let stored = json!({"subject": "a", "version": 1, "id": 7, "schema": "\"int\"", name: member});
+        registry.append_foreign(r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#, Some(stored));
+        let mut answer = registry.send("POST /subjects/a/versions", &json!({"schema": "\"int\""})).unwrap();
+        let request = ApiRequest::new(Method::POST, &"/subjects/a/versions".parse().unwrap(), Default::default());
+        remove_newer_members(&request.unwrap(), &mut answer);
+        assert_eq!(answer, json!({"version": 1, "id": 7, "schema": "\"int\"", name: member}));
     }
 }
 
