@@ -630,6 +630,13 @@ impl Cluster {
         self.prefer(self.known_node(id).iter());
     }
 
+    /// Whether new connections for [`Route::Any`] go to the address that a broker has in this response.
+    #[must_use]
+    pub fn prefers_one_of(&self, metadata: &MetadataResponse) -> bool {
+        let preferred = self.state().preferred.clone();
+        brokers_in(metadata).any(|node| preferred == Some((node.host, node.port)))
+    }
+
     /// Takes over the brokers that another client of the same listener knows, and the one that it asks first.
     pub fn learn_from(&self, other: &Self) {
         let learned = {

@@ -4,7 +4,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
@@ -31,6 +31,7 @@ struct Route {
     target: String,
     round_trip: Duration,
     is_dropped: AtomicBool,
+    connection_count: AtomicUsize,
 }
 
 impl Relay {
@@ -38,7 +39,8 @@ impl Relay {
     #[must_use]
     pub fn start(target: String, round_trip: Duration) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
-        let route = Arc::new(Route { address, target, round_trip, is_dropped: AtomicBool::new(false) });
+        let (is_dropped, connection_count) = (AtomicBool::new(false), AtomicUsize::new(0));
+        let route = Arc::new(Route { address, target, round_trip, is_dropped, connection_count });
         let own = Arc::clone(&route);
         spawn(move || {
             while !own.is_dropped.load(Ordering::Relaxed) {
@@ -56,6 +58,12 @@ impl Relay {
     pub fn address(&self) -> &str {
         &self.0.address
     }
+
+    /// How many connections it has accepted.
+    #[must_use]
+    pub fn connection_count(&self) -> usize {
+        self.0.connection_count.load(Ordering::Relaxed)
+    }
 }
 
 impl Drop for Relay {
@@ -72,6 +80,7 @@ impl Route {
             if self.is_dropped.load(Ordering::Relaxed) {
                 return;
             }
+            self.connection_count.fetch_add(1, Ordering::Relaxed);
             let established = Instant::now() + self.round_trip;
             let Ok(far) = TcpStream::connect(&self.target) else { return };
             let (near, far) = (Arc::new(near), Arc::new(far));

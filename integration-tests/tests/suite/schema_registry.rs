@@ -35,6 +35,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("mirrored_topic_is_read_only_until_the_mirror_stops", &[], read_only::mirrored_topic),
         trial("callers_log_in_and_need_rights", &[Curl], access::logins_and_rights),
         trial("schemas_and_logins_leave_a_cut_off_broker", &[Curl], logins::cut_off_broker),
+        trial("logins_leave_a_load_balancer", &[Curl], logins::load_balancer),
         trial("delayed_refusal_is_no_outage", &[Curl], logins::delayed_refusal),
     ]
 }

@@ -25,11 +25,13 @@ impl Topic {
             let Ok(mut usual) = self.metadata_at(Route::Any).await else { continue };
             // Kafka shuffles them.
             usual.brokers.sort_by_key(|broker| broker.node_id);
-            if usual.brokers.len() > 1 {
-                let id = usual.brokers[round % usual.brokers.len()].node_id;
-                if self.metadata_at(Route::Node(id)).await.is_ok_and(|other| is_later(&other, &usual)) {
-                    self.cluster.turn_to(id);
-                }
+            let Some(index) = round.checked_rem(usual.brokers.len()) else { continue };
+            let id = usual.brokers[index].node_id;
+            let Ok(other) = self.metadata_at(Route::Node(id)).await else { continue };
+            // Each login of a caller is a new connection, which a bootstrap address may lead to a cut-off broker.
+            let may_lead_astray = !self.cluster.prefers_one_of(&usual);
+            if is_later(&other, &usual) || (may_lead_astray && epoch(&other) == epoch(&usual)) {
+                self.cluster.turn_to(id);
             }
         }
     }
@@ -47,8 +49,12 @@ impl Topic {
 /// Whether `other` has seen a broker leave, or a later leader. A broker that is cut off still lists itself, while the
 /// others stop listing it, and so nobody turns to it.
 fn is_later(other: &MetadataResponse, usual: &MetadataResponse) -> bool {
-    let epoch = |it: &MetadataResponse| Some(it.topics.first()?.partitions.first()?.leader_epoch);
     let has_left = |id| other.brokers.iter().all(|broker| broker.node_id != id);
     usual.brokers.iter().any(|broker| has_left(broker.node_id))
         || epoch(other).zip(epoch(usual)).is_some_and(|(other, usual)| other > usual)
+}
+
+/// The leader epoch of the topic, if the broker knows it.
+fn epoch(metadata: &MetadataResponse) -> Option<i32> {
+    Some(metadata.topics.first()?.partitions.first()?.leader_epoch)
 }

@@ -54,6 +54,20 @@ pub(super) fn cut_off_broker() -> Result<()> {
     wait_for_status(200, || send(&instance, "bob", "/subjects", &[]))
 }
 
+/// The bootstrap address is a load balancer, which may lead each connection to another broker, also to a cut-off one.
+pub(super) fn load_balancer() -> Result<()> {
+    let nodes = secured(combined(1)?).settings("transaction.state.log.replication.factor=1").start()?;
+    let balancer = Relay::start(nodes[1].listener("USERS")?.address(), Duration::ZERO);
+    let instance = instance_with(&nodes, "balanced", balancer.address())?;
+    let mut number = 0;
+    wait_for("a change whose rights are not checked through the load balancer", PATIENCE, || {
+        number += 1;
+        let before = balancer.connection_count();
+        let answer = register(&instance, "alice", &format!("subject{number}")).ok()?;
+        (answer.status == 200 && balancer.connection_count() == before).then_some(())
+    })
+}
+
 /// The registry tries its own mechanism first, which the brokers refuse for this user later than it waits for a broker.
 pub(super) fn delayed_refusal() -> Result<()> {
     let nodes = secured(combined(1)?).settings("connection.failed.authentication.delay.ms=3500").start()?;
@@ -78,10 +92,14 @@ fn secured(mut builder: Builder) -> Builder {
 }
 
 fn instance_at(nodes: &Nodes, id: i32) -> Result<Instance> {
-    let file = nodes.folder().join(format!("registry-{id}.properties"));
+    instance_with(nodes, &id.to_string(), &nodes[id].listener("USERS")?.address())
+}
+
+fn instance_with(nodes: &Nodes, name: &str, bootstrap_server: &str) -> Result<Instance> {
+    let file = nodes.folder().join(format!("registry-{name}.properties"));
     let login = format!("sasl.jaas.config={SCRAM} username=\"registry\" password=\"secret\";");
     fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n{login}\n"))?;
-    Instance::with_options(&nodes[id].listener("USERS")?.address(), &["--command-config", &file.to_string_lossy()])
+    Instance::with_options(bootstrap_server, &["--command-config", &file.to_string_lossy()])
 }
 
 fn tool(node: &Node, line: &str) -> Result<()> {
