@@ -46,7 +46,8 @@ pub enum TieringError {
     /// The key of the token, which the metadata does not know.
     #[error(
         "the metadata does not know {0}, so another cluster with the same past has written it, or this one has come \
-         back from older disks. Stop the other one. If this one is to go on, run `dohle recover claim-bucket`"
+         back from older disks. Stop the other one. After older disks, only a rebuild of the quorum before the claim \
+         keeps the later remote records. If this one is to go on, run `dohle recover claim-bucket`"
     )]
     ForeignToken(String),
     /// The key of the token, which this cluster has written.

@@ -161,6 +161,7 @@ impl RemoteLogManager {
             topic_counts: Arc::clone(topic_counts),
             changed: Notify::new(),
             progress: Mutex::default(),
+            copy_check: Mutex::default(),
             damage: Mutex::default(),
         });
         partition.reader().set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));

@@ -19,6 +19,7 @@ use dohle_replication::{Partition, PartitionError, Removal};
 use dohle_seams::{Backoff, OffloadExt, jitter};
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::garbage::CopyCheck;
 use self::leading::Leadership;
 pub(crate) use self::progress::Progress;
 use self::restoring::Wait;
@@ -244,6 +245,7 @@ impl ReplicaTask {
         if remote.store.is_freshly_claimed() {
             return Ok(());
         }
+        let expired_end = self.limit_to_complete_copies(expired_end).await?;
         let permit = self.replica.services.manifests.acquire().await;
         let (manifest, version) =
             remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;

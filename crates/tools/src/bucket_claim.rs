@@ -42,6 +42,7 @@ async fn claim(options: &ClaimBucketOptions, input: &mut dyn BufRead, out: &mut 
         out,
         "Its leaders will set aside the remote records that they lack, and apply their retention to the others."
     )?;
+    writeln!(out, "If this cluster has come back from older disks, rebuild its quorum first to keep those records.")?;
     writeln!(out, "If another cluster has written there, they will also upload their local records again.")?;
     writeln!(out, "If this cluster is a copy for a test, do not go on: give it a copy of the bucket instead.")?;
     if options.dry_run {

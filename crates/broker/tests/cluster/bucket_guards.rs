@@ -171,6 +171,53 @@ fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
 }
 
 #[test]
+fn sole_replica_from_an_older_copy_of_its_disk_continues_after_the_bucket() {
+    // The later records are in a tail, or also in segments.
+    for count in [5, 10] {
+        simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=1000\n", ..LAYOUT }, async |site| {
+            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+            create(site).await;
+            site.place(PARTITION, &[2]).await;
+            site.write(PARTITION, &VALUES[..4]).await;
+            sleep(2 * ROUNDS).await;
+            write_back(site.world().disk(2));
+            let older = site.world().disk(2).snapshot();
+            site.write(PARTITION, &VALUES[4..count]).await;
+            site.wait_until_uploaded(PARTITION).await;
+            site.kill(2);
+            site.world().swap_disk(2, older);
+            site.start(2).await;
+            site.write(PARTITION, &["k"]).await;
+            assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..count], &["k"]].concat());
+        });
+    }
+}
+
+#[test]
+fn older_disks_keep_the_later_remote_records_if_the_rebuild_precedes_the_claim() {
+    simulate_with_bucket(1, ONE, async |site| {
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        site.stop(1).await;
+        let older = site.world().disk(1).snapshot();
+        site.start(1).await;
+        site.write(PARTITION, &VALUES[4..]).await;
+        wait_for_upload(site, 9).await;
+        sleep(2 * ROUNDS).await;
+        site.kill(1);
+
+        site.world().swap_disk(1, older);
+        rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+        site.start(1).await;
+        site.write(PARTITION, &["k"; 4]).await;
+        assert!(site.claim_bucket().await);
+        wait_for_upload(site, 12).await;
+        assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..9], &["k"; 4]].concat());
+    });
+}
+
+#[test]
 fn largest_timestamp_may_be_a_remote_one() {
     simulate_with_bucket(1, ONE, async |site| {
         create(site).await;
@@ -398,6 +445,36 @@ fn vanished_object_is_reported_without_a_reader() {
             assert!(problem.contains("of 1 of the listed segments") && problem.contains(&lost), "{problem}");
         });
     }
+}
+
+#[test]
+fn local_retention_keeps_the_records_whose_objects_are_missing() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_local_start(site, 2, 3).await;
+        site.configure(ARCHIVE, &[("local.retention.bytes", "-2")]).await;
+        site.write(PARTITION, &VALUES[4..]).await;
+        wait_for_upload(site, 9).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[2].id.to_string());
+        let key = bucket.keys().into_iter().find(|key| key.contains(&lost)).unwrap();
+        let object = bucket.remove(&key).unwrap();
+        // The leader learns of it by its first listing, and the follower after its start.
+        sleep(Duration::from_mins(2)).await;
+        wait_for(async || site.bucket_status(2, None).await.entries.remove(0).problem, Option::is_some).await;
+        site.stop(3).await;
+        site.start(3).await;
+        site.configure(ARCHIVE, &[("local.retention.bytes", "1")]).await;
+        sleep(3 * ROUNDS).await;
+        assert_eq!([2, 3].map(|node| site.first_segment(node, PARTITION)), [6, 6]);
+        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+
+        bucket.insert(&key, object);
+        site.stop(3).await;
+        site.start(3).await;
+        wait_for_local_start(site, 3, 9).await;
+    });
 }
 
 #[test]

@@ -104,7 +104,10 @@ impl ReplicaTask {
         self.expire(leadership).await?;
 
         // None of these steps holds up the others if it fails.
-        let expired_end = self.locally_expired_end().await;
+        let expired_end = match self.locally_expired_end().await {
+            Ok(Some(end)) => self.limit_to_complete_copies(end).await.map(Some),
+            other => other,
+        };
         let uploaded = self.upload_next(leadership).await;
         if let Ok(Some(expired_end)) = expired_end {
             self.delete_uploaded(leadership, expired_end).await?;
@@ -168,13 +171,14 @@ impl ReplicaTask {
         if find_later_upload(&remote, &manifest, &log).await?.is_some() {
             manifest.forget_cleared();
         }
+        let former_end = manifest.offsets.end;
         if is_suspect {
             manifest.distrust(&log);
         }
-        let former_end = manifest.offsets.end;
         let newest_ms = manifest.newest_before(&log);
         self.write(leadership, manifest, version, ManifestChange::Claim(leadership.epoch), &log).await?;
-        let end = leadership.summary()?.offsets.end;
+        // After a claim, it uploads its local records again.
+        let end = if is_suspect { log.end } else { leadership.summary()?.offsets.end };
         if end < former_end {
             tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),

@@ -3,6 +3,8 @@
 //! A tiered log continues after the remote segments, and a compacted one is replaced by its backup. Both then get the
 //! tails that follow.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
@@ -24,6 +26,8 @@ use crate::tails::{LogEnd, Tail, batches_in, continuation};
 
 /// So many chunks of a backup are downloaded at a time.
 const CHUNKS_IN_FLIGHT: usize = 4;
+/// How long a sole replica that has crashed looks for later records in the bucket.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The time in which a replica waits for the bucket before it leads.
 pub(super) struct Wait {
@@ -33,6 +37,8 @@ pub(super) struct Wait {
     is_waived: bool,
     /// Whether it has, and the log could lead without the bucket when this attempt began.
     is_hurried: bool,
+    /// Whether the replica is known to need the bucket.
+    needs_bucket: bool,
     /// The first segment of the backup with whose beginning the log has been filled.
     backup: Option<SegmentId>,
 }
@@ -57,6 +63,7 @@ impl ReplicaTask {
             since: Instant::now(),
             is_waived: false,
             is_hurried: false,
+            needs_bucket: false,
             backup: None,
         });
         wait.is_waived =
@@ -64,7 +71,11 @@ impl ReplicaTask {
         wait.is_hurried = wait.is_waived && self.can_do_without_bucket();
         let is_empty = self.is_empty();
         let own_end = self.log_end().offset;
-        let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
+        let asks_bucket = self.asks_bucket(is_empty);
+        if asks_bucket && !wait.needs_bucket {
+            wait.needs_bucket = !self.partition.only_checks_bucket() || self.is_older_copy(epoch).await;
+        }
+        let filled = if asks_bucket && wait.needs_bucket { self.fill(wait).await } else { Ok(()) };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
@@ -83,6 +94,32 @@ impl ReplicaTask {
             Err(error) => return Err(error),
         }
         self.on_disk(move |partition| partition.finish_restoring(epoch)).await
+    }
+
+    /// Whether the bucket shows in time that the log lacks records. A mere crash must not make a sole replica depend
+    /// on the bucket.
+    async fn is_older_copy(&self, epoch: LeaderEpoch) -> bool {
+        let slow = || BucketError::Unavailable(format!("the bucket takes more than {CHECK_TIME_MAX:?}")).into();
+        let found = timeout(CHECK_TIME_MAX, self.finds_later_records(epoch)).await.unwrap_or_else(|_| Err(slow()));
+        found.unwrap_or_else(|error| {
+            let message = "leading without an answer from the bucket; if this disk is an older copy, the later remote \
+                           records will be set aside";
+            self.replica.warn(&error, message);
+            false
+        })
+    }
+
+    async fn finds_later_records(&self, epoch: LeaderEpoch) -> Result<bool, TieringError> {
+        let (remote, end) = (self.replica.remote()?, self.log_end());
+        let permit = self.replica.services.manifests.acquire().await;
+        let listed_end = remote.manifest().await?.map(|(manifest, _)| manifest.offsets.end);
+        drop(permit);
+        if listed_end <= Some(end.offset) && self.tails_after(end, epoch).await?.is_empty() {
+            return Ok(false);
+        }
+        // They may be the records of a copy of the cluster, about which an operator decides.
+        let is_foreign = matches!(remote.store.check_token().await, Ok(Some(TieringError::ForeignToken(_))));
+        Ok(!is_foreign && !remote.store.is_freshly_claimed())
     }
 
     /// Whether the log has no records of its own.
