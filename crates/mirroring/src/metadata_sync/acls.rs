@@ -207,10 +207,13 @@ impl Round<'_> {
         let copies = self.copies().filter_map(|copy| if let MirrorCopy::Acl(acl) = copy { Some(acl) } else { None });
         let copied: BTreeSet<Acl> = copies.collect();
         // What an operator has removed stays noted as a copy, and comes back neither whole nor in parts.
-        let (revoked, source): (BTreeSet<_>, BTreeSet<_>) = source
-            .iter()
-            .cloned()
-            .partition(|acl| !image.acls().contains(acl) && self.was_copied(&MirrorCopy::Acl(acl.clone())));
+        let was_copied = |acl: &Acl| {
+            // What is removed after another mirror, such as a trial, must not leave the topics of this one unprotected.
+            let protects = is_denial(acl) || (is_for_topics(&acl) && !self.target.config.denies_without_acls());
+            copied.contains(acl) || (!protects && self.was_copied(&MirrorCopy::Acl(acl.clone())))
+        };
+        let (revoked, source): (BTreeSet<_>, BTreeSet<_>) =
+            source.iter().cloned().partition(|acl| !image.acls().contains(acl) && was_copied(acl));
         let is_revoked = |acl: &Acl| revoked.contains(acl) || (copied.contains(acl) && !image.acls().contains(acl));
         let mut wanted = WantedAcls::new(&copied);
         self.want_topic_acls(&source, &copied, &topics, &mut wanted)?;

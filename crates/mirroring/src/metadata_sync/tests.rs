@@ -687,17 +687,16 @@ fn new_grant_for_the_user_of_a_stopped_topic_is_not_copied_without_its_denial() 
     cluster.assert_acls(&copied);
 }
 
-#[test]
-fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_source() {
-    let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+/// Lets another mirror of the source copy these ACLs, and removes them as an operator would.
+fn remove_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
     let configs = vec![AlteredConfig { name: "bootstrap.servers".to_owned(), value: Some("source:9092".to_owned()) }];
     let (name, source_cluster_id, operation) = ("n".to_owned(), "source".to_owned(), MirrorOperation::Create.code());
     let request = AlterMirrorRequest { name, source_cluster_id, operation, configs, ..Default::default() };
     assert_eq!(cluster.controller.lock().alter_mirror(&request).error_message, None);
-    let copies = vec![ChangedCopy { key: MirrorCopy::Acl(acl(grant)).key(), value: Some(String::new()) }];
-    let update = UpdateMirrorRequest { name: "n".to_owned(), copies, ..Default::default() };
+    let copies = acls.iter().map(|it| ChangedCopy { key: MirrorCopy::Acl(acl(it)).key(), value: Some(String::new()) });
+    let update = UpdateMirrorRequest { name: "n".to_owned(), copies: copies.collect(), ..Default::default() };
     cluster.update(update).now_or_never().unwrap().unwrap();
-    cluster.assert_acls(&[grant]);
+    cluster.assert_acls(acls);
     let any = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -708,8 +707,25 @@ fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_sourc
         permission_type: 1,
     };
     cluster.controller.lock().delete_acls(&DeleteAclsRequest { filters: vec![any] });
+}
+
+#[test]
+fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_source() {
+    let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+    remove_copies_of_another_mirror(&cluster, &[grant]);
     assert!(cluster.settle(&source(&[], &[grant])).contains("it has been removed here"));
     cluster.assert_acls(&[]);
+}
+
+#[test]
+fn topic_is_protected_although_its_acls_were_removed_after_a_trial() {
+    let acls = ["deny bob read topic a", "deny bob read group g", "allow ann read topic a"];
+    for is_open in [false, true] {
+        let cluster = Cluster::with(&[], is_open);
+        remove_copies_of_another_mirror(&cluster, &acls);
+        cluster.settle(&source(&["a"], &acls));
+        cluster.assert_acls(if is_open { &acls[..] } else { &acls[..2] });
+    }
 }
 
 #[test]
