@@ -78,10 +78,8 @@ impl OffsetManager {
             topic.partitions.retain(|copied| {
                 let stored = self.committed.get(&commit.group_id, &topic.name, copied.partition);
                 let is_own = |it: &&CommittedOffset| !it.is_copied && it.commit_timestamp_ms >= before_ms;
-                if stored
-                    .filter(is_own)
-                    .is_some_and(|own| own.is_of_topic(topic.topic_id) && own.offset > copied.offset)
-                {
+                let own = stored.filter(is_own).filter(|own| own.is_of_topic(topic.topic_id));
+                if own.is_some_and(|own| own.offset > copied.offset) {
                     outcome = if copied.offset < 0 { outcome } else { AHEAD_OF_SOURCE };
                     return false;
                 }
@@ -91,9 +89,12 @@ impl OffsetManager {
                     return false;
                 }
                 !stored.is_some_and(|stored| {
-                    (stored.topic_id, stored.offset, stored.leader_epoch, &stored.metadata)
-                        == (topic.topic_id, copied.offset, copied.leader_epoch, &copied.metadata)
-                        && stored.is_copied
+                    let is_same_copy = stored.is_copied
+                        && (stored.topic_id, stored.leader_epoch, &stored.metadata)
+                            == (topic.topic_id, copied.leader_epoch, &copied.metadata);
+                    // As a copy, the offset of a group that has moved and is level would go with that of the source.
+                    stored.offset == copied.offset
+                        && (is_same_copy || own.is_some())
                         && stored.expire_timestamp_ms.is_none()
                         && context.now.wall_ms.saturating_sub(stored.commit_timestamp_ms) < age_max_ms
                 })

@@ -68,6 +68,16 @@ fn later_offset_of_a_client_stays_until_the_source_changes() {
 }
 
 #[test]
+fn equal_offset_of_a_client_outlasts_its_deletion_at_the_source() {
+    let mut machine = mirror();
+    copy(&mut machine, at(3));
+    machine.commit(at(3)).unwrap();
+    assert_eq!(copy(&mut machine, at(3)), ErrorCode::None);
+    assert_eq!((copy(&mut machine, at(-1)), machine.fetch("topic")), (ErrorCode::None, 3));
+    assert_eq!((copy(&mut machine, at(4)), machine.fetch("topic")), (ErrorCode::None, 4));
+}
+
+#[test]
 fn stopped_topics_and_groups_with_members_take_no_copies() {
     let mut machine = mirror();
     assert_eq!(copy(&mut machine, commit_of("", -1, "stopped", 7)), ErrorCode::OperationNotAttempted);
