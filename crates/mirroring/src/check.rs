@@ -204,7 +204,15 @@ impl Check {
         reversal::describe_partitions(source, topics, &mut reversible).await?;
         reversal::compare_retention(self, &mut reversible).await?;
         let reversed = reversible.iter().map(|topic| topic.name.clone()).collect();
-        let preview = preview_metadata(source, target(), &others, reversed).await?;
+        let mut preview = preview_metadata(source, target(), &others, reversed).await?;
+        let mirrors = here.image.mirrors();
+        if self.is_reversal && mirrors.get(name).is_some_and(|mirror| !mirror.state.follows_source()) {
+            // The reversal of a stopped mirror forgets which topics were deleted here.
+            let deleted: Vec<_> = mirrors.moved_topics(name).filter(|topic| topics.contains_key(*topic)).collect();
+            preview.findings.retain(|it| it.topic.as_deref().is_none_or(|topic| !deleted.contains(&topic)));
+            let subject = "These topics were deleted here after their stop, and are copied anew";
+            report.add_list(Note, subject, &deleted, "To do without them, set topics.exclude.");
+        }
         let is_new = !self.is_reversal && here.image.mirrors().get(name).is_none();
         if is_new && preview.topics.is_empty() && !topics.is_empty() {
             report.add(Error, "None of the selected topics can be mirrored.");

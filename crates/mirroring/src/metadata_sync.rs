@@ -27,7 +27,7 @@ pub(crate) use self::error::SyncError;
 pub(crate) use self::findings::Finding;
 use self::findings::Findings;
 pub(crate) use self::reading::read_source_mirrors;
-pub(crate) use self::settings::removes_more;
+pub(crate) use self::settings::{keeps_more, removes_more};
 use self::topics::Selection;
 use crate::Destination;
 use crate::source::SourceCluster;

@@ -20,8 +20,7 @@ use super::formats::{FETCH_VERSION_MAX, LedPartitions, LogStart, PARTITIONS_PER_
 use super::report::{StepError, require_success};
 use super::settings::{TOPIC_RESOURCE, request, value};
 use super::{Check, NAMES_PER_REQUEST, Selection};
-use crate::metadata_sync::SyncTarget;
-use crate::metadata_sync::removes_more;
+use crate::metadata_sync::{SyncTarget, keeps_more, removes_more};
 use crate::source::{SourceCluster, SourceConnection};
 
 const READ_COMMITTED: i8 = 1;
@@ -168,7 +167,7 @@ fn aborted_from(end: &LogStart<'_>, fetched: &FetchResponse) -> i64 {
 /// A reversed topic keeps the higher limits of retention, and takes no `cleanup.policy` that removes more.
 pub(super) async fn compare_retention(check: &Check, reversible: &mut [ReversibleTopic]) -> Result<(), StepError> {
     let Check { here, source, report, .. } = check;
-    let mut differing = Vec::new();
+    let (mut differing, mut longer) = (Vec::new(), Vec::new());
     for topics in reversible.chunks_mut(NAMES_PER_REQUEST) {
         let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
         let asked = request(TOPIC_RESOURCE, &names, &[&[CLEANUP_POLICY][..], &RETENTION_LIMITS].concat());
@@ -191,9 +190,16 @@ pub(super) async fn compare_retention(check: &Check, reversible: &mut [Reversibl
             if RETENTION_LIMITS.into_iter().any(is_lower) && !topic.is_repartition_topic {
                 differing.push(topic.name.clone());
             }
+            let is_longer = |name| value(there, name).is_some_and(|there| keeps_more(name, there, &own));
+            if RETENTION_LIMITS.into_iter().chain([CLEANUP_POLICY]).any(is_longer) {
+                longer.push(topic.name.clone());
+            }
         }
     }
     let remedy = "They keep the limits that they have here, unless you add --follow-retention.";
     report.add_list(Warning, "These topics have a shorter retention in the other cluster", &differing, remedy);
+    let remedy = "What they have already removed here is not fetched again. If you need it, save the records that only \
+                  this cluster has, and delete the topic here. The mirror then copies it anew.";
+    report.add_list(Warning, "These topics keep more records in the other cluster", &longer, remedy);
     Ok(())
 }

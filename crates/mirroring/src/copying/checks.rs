@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use dohle_log::batch_headers;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
@@ -236,6 +238,14 @@ pub(super) fn doubtful_batch(records: &[u8], size_bytes: usize, mut end: Offset)
     }
     let last = last.filter(|_| BatchHeader::decode(&records[size_bytes..]).is_err())?;
     Some((size_bytes - last.size_bytes(), last))
+}
+
+/// The offsets that `batches` leave out, if they follow a log that ends at `end`.
+pub(super) fn gaps(batches: &[u8], mut end: Offset) -> impl Iterator<Item = Range<Offset>> {
+    batch_headers(batches).filter_map(move |header| {
+        let gap = std::mem::replace(&mut end, Offset(header.last_offset() + 1))..Offset(header.base_offset);
+        (!gap.is_empty()).then_some(gap)
+    })
 }
 
 /// The offset after the old messages at the start of `bytes`. A compressed one has the offset of its last record.

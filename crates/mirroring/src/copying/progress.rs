@@ -61,6 +61,8 @@ pub(super) struct Progress {
     /// A log start offset of the source, and since when it is known.
     pending_start: Option<(Offset, Instant)>,
     pub(super) problem: Option<Problem>,
+    /// The number of gaps of the source that have been logged.
+    pub(super) logged_gaps: usize,
 }
 
 impl Progress {

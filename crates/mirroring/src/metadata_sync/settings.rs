@@ -59,7 +59,7 @@ impl Round<'_> {
                 let message = format!(
                     "The topic {topic} does not take {name}={value} from the source, because that would also remove its \
                      older records. Set it here with kafka-configs, or keep the topic with `dohle mirror stop --force \
-                     --topics`."
+                     --topics`. Its policy here may be empty, which removes nothing, even after a stop."
                 );
                 self.findings.add_for_topic(Error, topic, message);
                 // Its present policy would remove records that the source keeps. Only an archive has chosen its limits.
@@ -131,6 +131,15 @@ impl Round<'_> {
 pub(crate) fn removes_more(policy: &str, own: &TopicConfig) -> bool {
     let gains = |word: &str, has: bool| policy.contains(word) && !has;
     gains("compact", own.cleanup_policy.compact) || gains("delete", own.cleanup_policy.delete)
+}
+
+/// Whether the source keeps records that the topic would remove, given its `cleanup.policy` or one of its limits.
+pub(crate) fn keeps_more(name: &str, value: &str, own: &TopicConfig) -> bool {
+    if name != CLEANUP_POLICY {
+        return own.compare_retention(name, value).is_gt();
+    }
+    let lacks = |word: &str, has: bool| has && !value.contains(word);
+    lacks("compact", own.cleanup_policy.compact) || lacks("delete", own.cleanup_policy.delete)
 }
 
 /// Replaces a value with which another product, such as Redpanda, turns something off, and which Kafka refuses.

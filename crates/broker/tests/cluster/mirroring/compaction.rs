@@ -35,6 +35,26 @@ fn short_pause_is_harmless_although_the_last_batch_of_the_mirror_is_compacted_aw
     });
 }
 
+#[test]
+fn archive_with_an_empty_policy_continues_although_its_last_batch_is_compacted_away() {
+    simulate(2, [ONE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 1, COMPACTED).await;
+        east.write(EVENTS, &["a=1"]).await;
+        west.create_mirror(east, &[("mirror.topic.properties.exclude", "retention.ms,retention.bytes")]).await;
+        west.wait_for_topics(|topic| topic.has_caught_up).await;
+        west.wait_for_copy(east, EVENTS).await;
+        east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
+        west.wait_for_mirror(|it| it.findings.iter().any(|it| it.message.contains("does not take"))).await;
+        let compact = async {
+            east.configure(TOPIC, COMPACTED).await;
+            east.write(EVENTS, &["a=2", "a=3", "last"]).await;
+            wait_for(async || east.read(EVENTS).await, |log| log.values() == ["3", "last"]).await;
+        };
+        unnoticed(east, west, true, compact).await;
+        wait_for(async || west.read(EVENTS).await, |log| log.values() == ["1", "3", "last"]).await;
+    });
+}
+
 async fn compact_away(site: &Site<'_>, content: &Content) {
     let churn = async || {
         site.write(EVENTS, &["filler"]).await;

@@ -2,7 +2,7 @@
 
 use dohle_protocol::mirrors::{MirrorFailureCause, MirrorOperation};
 
-use super::{EVENTS, TOPIC, mirror};
+use super::{EVENTS, TOPIC, catch_up, mirror};
 use crate::site::operator::UNCLEAN;
 use crate::site::{ONE, Site, THREE, simulate, until, wait_for};
 use crate::transactional::Versions;
@@ -120,6 +120,46 @@ fn former_source_follows_a_longer_retention() {
         // The former source reports this only if it has taken the limit in between.
         west.configure(TOPIC, &[("retention.ms", "86400000")]).await;
         findings().await;
+    });
+}
+
+#[test]
+fn former_source_fetches_nothing_before_it_has_the_longer_retention() {
+    simulate(5, [THREE, ONE], async |east, west| {
+        east.create_topic(TOPIC, 1, &[("retention.ms", "1")]).await;
+        catch_up(east, west).await;
+        west.fail_over().await;
+        west.configure(TOPIC, &[("retention.ms", "-1")]).await;
+        west.write(EVENTS, &["new"]).await;
+        let findings = east.check_mirror(west, &[], true).await.findings;
+        assert!(findings.iter().any(|it| it.message.contains("keep more records")), "{findings:?}");
+        // The broker that has been registered longest coordinates, and cannot read the settings.
+        for node in [2, 3] {
+            east.kill(node);
+            east.start(node).await;
+        }
+        east.place(EVENTS, &[2, 3]).await;
+        east.set_reachable(1, west, false);
+        east.reverse(west, 1, false).await;
+        let waits = |problem: &String| problem.contains("longer retention");
+        east.wait_for_topics(|topic| topic.partitions.iter().any(|it| it.problem.as_ref().is_some_and(waits))).await;
+        east.set_reachable(1, west, true);
+        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["new"]).await;
+    });
+}
+
+#[test]
+fn check_says_that_a_topic_which_was_deleted_during_the_failover_is_copied_anew() {
+    simulate(5, [ONE, ONE], async |east, west| {
+        east.create_topic("deleted", 1, &[]).await;
+        mirror(east, west, &[], &["shared"]).await;
+        west.fail_over().await;
+        west.delete_topic("deleted").await;
+        east.reverse(west, 1, false).await;
+        east.fail_over().await;
+        let findings = west.check_mirror(east, &[], true).await.findings;
+        let notes: Vec<_> = findings.iter().filter(|it| it.message.contains("copied anew")).collect();
+        assert!(notes.len() == 1 && notes[0].message.contains("are copied anew: deleted"), "{findings:?}");
     });
 }
 

@@ -88,3 +88,11 @@ fn lowered_count_of_offsets_does_not_hide_records_from_the_plan() {
     damaged[LAST_OFFSET_DELTA_AT..][..4].fill(0);
     assert_eq!(Failure::damaged(Offset(10), &damaged, Offset(1000)).recovery_offset, Offset(12));
 }
+
+#[test]
+fn gaps_before_and_between_batches_are_found() {
+    let batches = [batch(10, 1, "a"), batch(12, 1, "b"), batch(20, 1, "c")].concat();
+    let found = |end| Vec::from_iter(gaps(&batches, Offset(end)).map(|gap| (gap.start.0, gap.end.0)));
+    assert_eq!(found(7), [(7, 10), (14, 20)]);
+    assert_eq!(found(11), [(14, 20)]);
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dohle_log::{batch_headers, has_gap};
+use dohle_log::{batch_headers, has_gap, shows_compaction};
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_model::Offset;
 use dohle_protocol::messages::fetch_response::PartitionData;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{CopyError, Cursor, LanePartition};
 use crate::copying::assigning::copied_topic;
 use crate::copying::checks::{
-    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, inspect_batches, is_same_batch,
+    BatchObstacle, Failure, OFFSET_MAX, begins_with_corrupt_batch, doubtful_batch, gaps, inspect_batches, is_same_batch,
 };
 use crate::copying::{LedPartition, Shared};
 
@@ -24,6 +24,8 @@ use crate::copying::{LedPartition, Shared};
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 /// A batch that arrives damaged so often in a row is damaged at the source, and not on its way.
 const DAMAGED_ATTEMPTS: u32 = 4;
+/// A leader logs so many gaps in its epoch. A topic that was once compacted may have millions.
+const LOGGED_GAPS_MAX: usize = 10;
 
 impl LanePartition {
     /// The offset for the next fetch. `None` while the followers are too far behind.
@@ -60,10 +62,10 @@ impl LanePartition {
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
         let is_compacted = || led.partition.config().cleanup_policy.compact;
         let begins_response = cursor.unconfirmed.is_none();
-        let Some(mut records) = cursor.new_records(answer.records.unwrap_or_default(), source_end, is_compacted)?
-        else {
-            return Ok(());
-        };
+        // A topic keeps an empty policy even if its source compacts again.
+        let may_compact = || is_compacted() || !led.partition.config().cleanup_policy.delete;
+        let fetched = answer.records.unwrap_or_default();
+        let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else { return Ok(()) };
         if let Some(start) = cursor.gap_end {
             if records.is_empty() && source_end > start {
                 // The source may need a smaller fetch.
@@ -136,7 +138,8 @@ impl LanePartition {
                 } else if has_gap(&batches, cursor.end) && led.may_have_missed_deletes(shared, topic) {
                     return Err(CopyError::Failed(Failure::compacted(cursor.end)));
                 }
-                cursor.end = led.append(shared, cursor.end, batches, source_end).await?;
+                let end = led.append(shared, cursor.end, batches.clone(), source_end).await?;
+                led.log_gaps(std::mem::replace(&mut cursor.end, end), &batches);
                 cursor.uncommitted.1 += size_bytes;
             }
         }
@@ -194,6 +197,24 @@ impl LedPartition {
         {
             let (changed, epoch) = (Arc::clone(partition), *leader_epoch);
             partition.directory().pools().upkeep.spawn(Box::new(move || changed.raise_mirrored_start(epoch, start)));
+        }
+    }
+
+    /// Kafka answers for a batch with a damaged length, or for a lost segment, with the records of the next segment.
+    fn log_gaps(&self, end: Offset, batches: &[u8]) {
+        if self.partition.config().cleanup_policy.compact || shows_compaction(batches) {
+            return;
+        }
+        let mut progress = self.progress.lock();
+        for gap in gaps(batches, end).take(LOGGED_GAPS_MAX - progress.logged_gaps) {
+            progress.logged_gaps += 1;
+            tracing::warn!(
+                topic_partition = %self.partition.topic_partition(),
+                first_offset = gap.start.0,
+                last_offset = gap.end.0 - 1,
+                "the source of a mirror returns no records for these offsets, and the mirror continues behind them. Unless \
+                 the topic was once compacted, the source has lost them or hides a damaged batch: check its replicas"
+            );
         }
     }
 

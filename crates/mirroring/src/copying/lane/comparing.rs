@@ -1,14 +1,17 @@
 //! Asks the source where its logs start and where their epochs end, before a lane fetches from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dohle_log::is_for_skipped_offsets;
 use dohle_metadata::Image;
-use dohle_model::{LeaderEpoch, Offset, PartitionIndex};
+use dohle_metadata::config_resource_type::TOPIC;
+use dohle_metadata::mirrors::{CLEANUP_POLICY, RETENTION_LIMITS};
+use dohle_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use dohle_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use dohle_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use dohle_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use dohle_protocol::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use dohle_protocol::messages::{DescribeConfigsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_replication::PartitionKey;
 use dohle_seams::OffloadExt;
@@ -17,6 +20,7 @@ use tokio::time::Instant;
 use super::{CopyError, Cursor, Lane, LanePartition};
 use crate::copying::checks::{Failure, LogEnd, OFFSET_MAX, SourceLog, compare_epochs};
 use crate::copying::{LedPartition, Shared};
+use crate::metadata_sync::keeps_more;
 use crate::source::{SourceConnection, SourceError};
 
 const CONSUMER: i32 = -1;
@@ -43,12 +47,44 @@ fn log_end(led: &LedPartition, image: &Image) -> Result<LogEnd, CopyError> {
 }
 
 impl Lane {
-    /// Compares the logs of these partitions, which are in order, within one round trip.
+    /// The topics among these that have just been reversed, and would still remove what the source keeps. The
+    /// coordinator is about to change that, but records that arrived before could be removed for good.
+    async fn topics_with_former_limits(
+        &self,
+        connection: &SourceConnection,
+        keys: &[PartitionKey],
+    ) -> Result<BTreeSet<TopicId>, SourceError> {
+        let image = self.shared.image.load_full();
+        let is_new = |id| image.mirrors().topic(id).is_some_and(|it| it.is_reversed && !it.has_caught_up);
+        let partitions = keys.iter().filter(|key| is_new(key.0)).map(|key| &self.partitions[key].route.led.partition);
+        let partitions: BTreeMap<_, _> = partitions.map(|it| (it.topic_partition().topic.to_string(), it)).collect();
+        if partitions.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let copied = RETENTION_LIMITS.into_iter().filter(|name| self.source.config().copies_topic_config(name));
+        let names: Vec<_> = copied.chain([CLEANUP_POLICY]).map(str::to_owned).collect();
+        let resources = partitions.keys().map(|topic| DescribeConfigsResource {
+            resource_type: TOPIC,
+            resource_name: topic.clone(),
+            configuration_keys: Some(names.clone()),
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let results = connection.request(&request).await?.results;
+        let differing = results.iter().filter_map(|result| {
+            let partition = partitions.get(&result.resource_name)?;
+            let mut values = result.configs.iter().filter_map(|it| Some((&it.name, it.value.as_ref()?)));
+            values.any(|(name, value)| keeps_more(name, value, &partition.config())).then(|| partition.topic_id())
+        });
+        Ok(differing.collect())
+    }
+
+    /// Compares the logs of these partitions, which are in order. That takes one round trip, or two after a reversal.
     pub(super) async fn compare(
         &mut self,
         connection: &SourceConnection,
         keys: &[PartitionKey],
     ) -> Result<(), SourceError> {
+        let unsettled = self.topics_with_former_limits(connection, keys).await?;
         let led: Vec<_> = keys.iter().map(|key| Arc::clone(&self.partitions[key].route.led)).collect();
         let image = self.shared.image.load_full();
         let pool = Arc::clone(&led[0].partition.directory().pools().reads);
@@ -70,6 +106,9 @@ impl Lane {
             let Some(partition) = self.partitions.get_mut(&key) else { continue };
             let step = match (own, start_of.get(&Some(key)), epoch_of.get(&Some(key))) {
                 (Err(error), ..) => Err(error),
+                _ if unsettled.contains(&key.0) => Err(CopyError::Transient(
+                    "The topic has yet to get the longer retention or the cleanup.policy of the source.".to_owned(),
+                )),
                 (_, Some(start), _) if start.error_code != 0 => Err(CopyError::Refused(start.error_code)),
                 (_, _, Some(epoch)) if epoch.error_code != 0 => Err(CopyError::Refused(epoch.error_code)),
                 (Ok(own), Some(start), Some(epoch)) if (0..OFFSET_MAX).contains(&start.offset) => {
