@@ -512,6 +512,8 @@ fn rebuilt_manifest_replaces_a_lost_one_under_a_running_leader() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         create(site).await;
         site.write(PARTITION, &VALUES[..5]).await;
+        // An interrupted upload would leave a second segment with the same records, which is as good as the first.
+        wait_for_upload(site, 3).await;
         site.place(PARTITION, &[3, 2]).await;
         site.write(PARTITION, &VALUES[5..]).await;
         wait_for_local_start(site, 3, 9).await;
