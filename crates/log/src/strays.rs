@@ -61,16 +61,30 @@ impl LogDirectory {
         Ok(strays)
     }
 
+    /// Durably removes the lists of synced segments from the stray logs, if another program may have changed those. A
+    /// stray log is not opened, so nothing else corrects its list. Must precede [`Self::vouch_for_segments`]. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn forget_outdated_stray_segments(&self) -> io::Result<()> {
+        if self.has_current_segments() {
+            return Ok(());
+        }
+        for folder in self.folders_with_suffix(STRAY)? {
+            match self.disk.remove_file(&folder.path.join(segment_checkpoint::FILE_NAME)) {
+                Ok(()) => self.disk.sync_directory(&folder.path)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Durably makes a stray log that of `partition`, whose folder gets `metadata`. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error. The stray folder may have the new `metadata` then.
     pub fn restore(&self, stray: &Path, partition: &TopicPartition, metadata: &PartitionMetadata) -> io::Result<()> {
-        // The log directory vouches only for the lists of the logs that it has opened.
-        match self.disk.remove_file(&stray.join(segment_checkpoint::FILE_NAME)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
         partition_metadata::write(&*self.disk, stray, metadata)?;
         self.adopt(stray, partition)?;
         self.sync_names()

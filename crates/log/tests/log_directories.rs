@@ -273,3 +273,20 @@ fn folders_of_deleted_partitions_are_renamed_and_later_removed() {
     assert!(disk.facts(&set_aside).unwrap().is_none());
     assert!(disk.facts(&stray).unwrap().is_some(), "stray folders are kept");
 }
+
+#[test]
+fn stray_folder_loses_its_list_of_segments_unless_the_directory_vouches_for_it() {
+    let disk = formatted(1);
+    let (directory, orders) = (open(&disk).unwrap(), partition("orders", 0));
+    disk.create_directories(&directory.partition_path(&orders)).unwrap();
+    let stray = directory.set_aside(&orders, "0123456789abcdef0123456789abcdef", "stray").unwrap();
+    drop(directory);
+    let list = stray.join("segment-checkpoint");
+    for mark in ["1\ndohle:segments 0 0", "0"] {
+        disk.replace_file(&list, b"").unwrap();
+        let high_watermarks = Path::new(ROOT).join("replication-offset-checkpoint");
+        disk.replace_file(&high_watermarks, format!("0\n{mark}\n").as_bytes()).unwrap();
+        open(&disk).unwrap().forget_outdated_stray_segments().unwrap();
+        assert_eq!(disk.facts(&list).unwrap().is_some(), mark != "0");
+    }
+}

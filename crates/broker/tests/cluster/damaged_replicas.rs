@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use dohle_log::batch_headers;
 use dohle_protocol::ErrorCode;
+use dohle_protocol::messages::RestoreTopicRequest;
+use dohle_protocol::messages::restore_topic_request::RestoredPartition;
 use dohle_seams::Disk;
 use dohle_seams::simulated::SeededRandomness;
 use tokio::time::sleep;
@@ -13,6 +15,7 @@ use crate::recovery::rebuild_quorum;
 use crate::site::damage::Wound;
 use crate::site::operator::{PREFERRED, Settings, UNCLEAN};
 use crate::site::{Layout, ONE, Partition, Site, simulate_one, simulate_with_bucket, until, wait_for};
+use crate::slow_disks::FolderCopy;
 use crate::transactional::Versions;
 
 const TOPIC: &str = "events";
@@ -211,6 +214,31 @@ fn raised_epoch_in_the_checkpoint_wins_no_election() {
     });
 }
 
+#[test]
+fn lowered_epoch_of_the_last_batch_loses_no_election() {
+    // The last batch begins a segment, or is the second of one.
+    for values in [&["k", "l", "m"][..], &["k", "l", "m", "n"]] {
+        simulate_one(2, FOUR, async |site| {
+            fill(site, &[]).await;
+            site.configure(TOPIC, &[("min.insync.replicas", "1")]).await;
+            site.kill(3);
+            site.kill(4);
+            site.write(EVENTS, values).await;
+            site.kill(2);
+            let last = site.stored_batches(2, EVENTS).pop().unwrap();
+            assert!(site.stored_batches(3, EVENTS).pop().unwrap().epoch > 0);
+            let disk = site.world().disk(2).clone();
+            let mut bytes = disk.read_to_end(&last.path).unwrap();
+            bytes[last.bytes.start..][12..16].fill(0);
+            disk.replace_file(&last.path, &bytes).unwrap();
+            for node in [3, 4, 2] {
+                site.start(node).await;
+            }
+            assert_eq!(wait_for(async || leader(site).await, |id| *id != -1).await, 2);
+        });
+    }
+}
+
 /// Stops all nodes, damages their copies as a bad backup would, and rebuilds the quorum.
 async fn restore_with(site: &Site<'_>, wounds: &[(u8, i64, Wound)]) {
     for node in site.nodes().rev() {
@@ -228,6 +256,34 @@ fn segments_that_a_restored_backup_lacks_are_repaired() {
     simulate_one(2, FOUR, async |site| {
         fill(site, &[]).await;
         restore_with(site, &[(2, 0, Wound::LostSegment), (3, 4, Wound::LostSegment), (4, 9, Wound::LostFile)]).await;
+        assert_whole(site, &VALUES).await;
+    });
+}
+
+#[test]
+fn damage_in_the_stray_folders_of_a_restored_topic_is_repaired() {
+    simulate_one(2, FOUR, async |site| {
+        site.stop(1).await;
+        let without_topic = FolderCopy::new(site.world().disk(1), Path::new("/data"));
+        site.start(1).await;
+        fill(site, &[]).await;
+        let stray_topic_id = site.topic_id(TOPIC).await;
+        for node in site.nodes().rev() {
+            site.stop(node).await;
+        }
+        without_topic.restore(site.world().disk(1));
+        for (node, offset, wound) in [(2, 0, Wound::LostSegment), (3, 4, FLIP), (4, 7, FLIP)] {
+            site.wound_at(node, EVENTS, offset, wound);
+        }
+        rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+        site.start_all().await;
+        let partitions = vec![RestoredPartition { broker_ids: REPLICAS.map(i32::from).to_vec() }];
+        let request = RestoreTopicRequest { name: TOPIC.to_owned(), stray_topic_id, partitions, configs: Vec::new() };
+        assert_eq!(site.call_any(0, &request).await.error_message, None);
+        site.wait_until_in_sync(EVENTS).await;
+        for node in REPLICAS {
+            site.check_now(node, TOPIC).await;
+        }
         assert_whole(site, &VALUES).await;
     });
 }

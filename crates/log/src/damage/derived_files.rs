@@ -97,7 +97,8 @@ fn corrected_epochs(listed: &[EpochEntry], found: &[(EpochEntry, Offset)]) -> Op
 
 impl LogReader {
     /// Returns the leader epoch of the last batch if the log lists another one for it. One of the two is damaged then,
-    /// and replicas would take each other for diverged. Blocks.
+    /// and replicas would take each other for diverged. Epochs never fall, so the result is at least that of the batch
+    /// before. Blocks.
     ///
     /// # Errors
     /// Returns the disk's error.
@@ -105,11 +106,22 @@ impl LogReader {
         let segments = self.segments.load();
         let Some(segment) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else { return Ok(None) };
         let last_offset = segment.next_offset().plus(-1);
-        let Some(last) = segment.find(last_offset, Waiting::ForDisk)? else { return Ok(None) };
-        let header = BatchWalk::new(segment.file()?, last.position, segment.size_bytes(), LOOKUP_BYTES).header()?;
-        let own = header.map(|header| LeaderEpoch(header.partition_leader_epoch)).filter(|epoch| epoch.0 >= 0);
-        Ok(own.filter(|own| self.leader_epoch_at(last_offset).is_some_and(|listed| listed != *own)))
+        let Some((own, base_offset)) = epoch_of_batch(segment, last_offset)? else { return Ok(None) };
+        if self.leader_epoch_at(last_offset).is_none_or(|listed| listed == own) {
+            return Ok(None);
+        }
+        let earlier = segments.iter().rfind(|segment| segment.base_offset() < base_offset);
+        let before = earlier.and_then(|segment| epoch_of_batch(segment, base_offset.plus(-1)).ok().flatten());
+        Ok(Some(before.map_or(own, |(epoch, _)| epoch.max(own))))
     }
+}
+
+/// The leader epoch and the base offset of the batch at `offset`, if it has an epoch. Blocks.
+fn epoch_of_batch(segment: &Segment, offset: Offset) -> io::Result<Option<EpochEntry>> {
+    let Some(batch) = segment.find(offset, Waiting::ForDisk)? else { return Ok(None) };
+    let header = BatchWalk::new(segment.file()?, batch.position, segment.size_bytes(), LOOKUP_BYTES).header()?;
+    let epoch = header.map(|header| header.partition_leader_epoch).filter(|epoch| *epoch >= 0);
+    Ok(epoch.map(|epoch| (LeaderEpoch(epoch), batch.base_offset)))
 }
 
 impl PartitionLog {

@@ -277,7 +277,8 @@ impl ReplicaManager {
                 cleaned_end: known(log_directory.cleaned_end(topic_partition)),
                 // A log that is restored has not taken part in the last shutdown.
                 clean_shutdown: log_directory.was_cleanly_shut_down() && !is_restored,
-                has_current_segments: existing && log_directory.has_current_segments(),
+                // A restored stray folder belongs to a new partition, but brings its own list.
+                has_current_segments: (existing || is_restored) && log_directory.has_current_segments(),
                 has_other_replicas: placement.image().replicas.len() > 1,
                 leader_epoch: Some(placement.image().leader_epoch),
                 producer_id_expiration_ms: self.producer_id_expiration_ms(),
@@ -483,6 +484,7 @@ impl ReplicaManager {
             for directory in manager.directories() {
                 let log_directory = directory.log_directory();
                 log_directory.sync_names().map_err(|error| manager.storage(directory, error))?;
+                log_directory.forget_outdated_stray_segments().map_err(|error| manager.storage(directory, error))?;
                 if !log_directory.was_cleanly_shut_down()
                     && !log_directory.partitions().map_err(|error| manager.storage(directory, error))?.is_empty()
                 {
