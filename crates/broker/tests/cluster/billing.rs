@@ -91,12 +91,14 @@ struct Worker {
     id: String,
     epoch: i32,
     topic_id: Option<Uuid>,
+    /// The partition of [`JOBS`] that it fetches.
+    partition: i32,
 }
 
 impl Worker {
     fn new(site: &Site<'_>, group: &'static str) -> Self {
         let id = Uuid(u128::from(1 + site.below(1 << 60)).to_be_bytes()).to_string();
-        Self { group, id, epoch: 0, topic_id: None }
+        Self { group, id, epoch: 0, topic_id: None, partition: 0 }
     }
 
     /// Sends a heartbeat, and accepts the jobs of one fetch. Returns the offset of the last one.
@@ -112,8 +114,8 @@ impl Worker {
             self.topic_id = assignment.topic_partitions.first().map(|topic| topic.topic_id);
         }
         let Some(topic_id) = self.topic_id else { return Ok(None) };
-        let mut session = ShareSession::new(self.group, &self.id, topic_id, 0);
-        site.ask(Role::Leader(JOBS, 0), async |leader| {
+        let mut session = ShareSession::new(self.group, &self.id, topic_id, self.partition);
+        site.ask(Role::Leader(JOBS, self.partition), async |leader| {
             let jobs = match session.fetch(leader, 300).await? {
                 Ok(jobs) => jobs,
                 Err(code) => return io::Result::Ok(Err(code)),
@@ -222,9 +224,9 @@ pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
     .await;
 }
 
-/// Waits until a new member of a share group has accepted the last job, which has `offset`.
-pub(crate) async fn wait_for_job(site: &Site<'_>, group: &'static str, offset: i64) {
-    let mut worker = Worker::new(site, group);
+/// Waits until a new member of a share group has accepted the last job of a partition, which has `offset`.
+pub(crate) async fn wait_for_job(site: &Site<'_>, group: &'static str, partition: i32, offset: i64) {
+    let mut worker = Worker { partition, ..Worker::new(site, group) };
     until(async || match worker.work(site).await {
         Ok(Some(last)) if last == offset => Ok(()),
         other => Err(other),

@@ -197,7 +197,7 @@ fn queue_keeps_its_waiting_jobs_after_the_group_coordinator_has_lost_the_group()
         site.write((JOBS, 0), &["waiting"]).await;
         let waiting = end_of(site, (JOBS, 0)).await - 1;
         lose_from(site, OFFSETS, 0).await;
-        wait_for_job(site, "printing", waiting).await;
+        wait_for_job(site, "printing", 0, waiting).await;
     });
 }
 
@@ -272,7 +272,7 @@ fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
             site.kill(1);
             site.world().disk(1).power_loss();
             site.start(1).await;
-            wait_for_job(site, group, waiting).await;
+            wait_for_job(site, group, 0, waiting).await;
         }
     });
 }
@@ -339,7 +339,23 @@ fn reset_of_a_queue_outlasts_a_power_cut() {
             site.kill(1);
             site.world().disk(1).power_loss();
             site.start(1).await;
-            wait_for_job(site, group, 1).await;
+            wait_for_job(site, group, 0, 1).await;
+        }
+    });
+}
+
+#[test]
+fn queue_gets_the_first_job_of_a_partition_that_is_added_after_a_power_cut() {
+    simulate_one(14, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        for (added, group) in (1..).zip(["printing", "mailing", "shipping", "packing", "sorting"]) {
+            wait_for_new_job(site, group).await;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            until(async || site.add_partitions(JOBS, added + 1).await).await;
+            site.write((JOBS, added), &["first"]).await;
+            wait_for_job(site, group, added, 0).await;
         }
     });
 }

@@ -129,6 +129,11 @@ impl ShareGroupManager {
             self.retry_times.insert(group_id, now + draft.settings.heartbeat_interval);
         }
         draft.submit(context.effects);
+        // If a power cut took this record, a partition that is added to the topic would pass for one of a new
+        // subscription, and the reset policy `latest` would skip its first records.
+        if !partitions.is_empty() {
+            context.effects.flush();
+        }
         Ok(())
     }
 
