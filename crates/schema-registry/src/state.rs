@@ -135,15 +135,12 @@ impl State {
     fn means_another(&self, id: i32, state: &Self, subject: &Subject, content: &Content) -> bool {
         let Some(holder) = self.holders(subject.context(), id).next() else { return false };
         let known = &holder.version.schema.content;
-        let named_targets = |content: &Content| -> BTreeSet<_> {
-            content.references.iter().map(|it| it.name.clone()).zip(targets(subject, content)).collect()
-        };
         let says_the_same = || {
             let text = normalized_text(self, holder.subject, known);
             text.is_some() && text == normalized_text(state, subject, content)
         };
         known.type_name != content.type_name
-            || named_targets(known) != named_targets(content)
+            || named_targets(subject, known) != named_targets(subject, content)
             || (known.text != content.text && !says_the_same())
     }
 
@@ -443,4 +440,9 @@ fn id_note((name, context): (&String, &Context)) -> Record {
 /// The versions that a schema of `subject` refers to.
 fn targets<'a>(subject: &'a Subject, content: &'a Content) -> impl Iterator<Item = VersionName> + 'a {
     content.references.iter().map(|it| (Subject::within(subject.context(), &it.subject), it.version))
+}
+
+/// The same with the names by which the schema knows them.
+pub(crate) fn named_targets<'a>(subject: &'a Subject, content: &'a Content) -> BTreeSet<(&'a str, VersionName)> {
+    content.references.iter().map(|it| it.name.as_str()).zip(targets(subject, content)).collect()
 }

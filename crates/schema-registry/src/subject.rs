@@ -46,6 +46,11 @@ impl Subject {
         split(&self.0).map_or(&self.0, |(_, name)| name)
     }
 
+    /// Adds its context, also the default one, to a name that has none.
+    pub(crate) fn qualify(&self, text: &str) -> String {
+        if split(text).is_some() { text.to_owned() } else { format!(":{}:{text}", self.context()) }
+    }
+
     /// Where its settings come from, the nearest first.
     pub(crate) fn scopes(&self) -> [Self; 4] {
         [self.clone(), Self::within(self.context(), ""), Self::within(GLOBAL_CONTEXT, ""), Self::global()]

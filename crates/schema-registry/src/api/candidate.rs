@@ -9,7 +9,7 @@ use super::{ApiRequest, settings};
 use crate::content::{Content, Digest, Metadata, Reference, digest, or_default};
 use crate::error::{ApiError, Code};
 use crate::parsing::{Dependencies, missing_reference, parse_stored};
-use crate::state::{Entry, State};
+use crate::state::{Entry, State, named_targets};
 use crate::subject::Subject;
 
 /// The members of a request that we refuse unless they are empty.
@@ -125,7 +125,7 @@ impl Candidate {
     pub(super) fn find<'a>(&self, state: &'a State, subject: &Subject, filter: Filter) -> Option<Entry<'a>> {
         let related = || {
             let included = state.versions(subject).rev().filter(|entry| filter.includes(entry.version));
-            included.filter(|entry| self.agrees_beside_text(&entry.version.schema.content))
+            included.filter(|entry| self.agrees_beside_text(subject, &entry.version.schema.content))
         };
         let has_same_text = |entry: &Entry<'_>| {
             let stored = &entry.version.schema.content;
@@ -149,14 +149,14 @@ impl Candidate {
             .ok()
     }
 
-    /// Serializers know neither the metadata of their schema nor, with Avro, its references.
-    fn agrees_beside_text(&self, stored: &Content) -> bool {
+    /// Serializers know neither the metadata of their schema nor, with Avro, its references. A client may
+    /// have got the references with their context.
+    fn agrees_beside_text(&self, subject: &Subject, stored: &Content) -> bool {
         let own = &self.content;
-        let covers = |left: &Content, right: &Content| right.references.iter().all(|it| left.references.contains(it));
         let has_metadata = |wanted: &Metadata| stored.metadata.as_deref().unwrap_or(&Metadata::default()) == wanted;
         own.type_name == stored.type_name
             && own.metadata.as_deref().is_none_or(has_metadata)
-            && (own.references.is_empty() || (covers(own, stored) && covers(stored, own)))
+            && (own.references.is_empty() || named_targets(subject, own) == named_targets(subject, stored))
     }
 }
 

@@ -6,7 +6,8 @@ use dohle_schemas::{Schema, SchemaType};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use super::{ApiRequest, Decided};
+use super::{ApiRequest, Decided, settings};
+use crate::content::Reference;
 use crate::error::{ApiError, Code};
 use crate::parsing::{Dependencies, parse_stored};
 use crate::state::{Entry, State, Version, Versions};
@@ -67,9 +68,15 @@ pub(super) fn find<'a>(state: &'a State, subject: &Subject, text: &str, filter: 
     found.ok_or_else(|| Code::NoVersion.because(format!("Version {number} not found.")))
 }
 
-/// A version as answers show it, with the text that is stored.
-pub(super) fn members(entry: Entry<'_>) -> Map<String, Value> {
-    let mut members = entry.version.schema.content.members();
+/// A version as answers show it, with the text that is stored. Its references name their context unless the version
+/// is in the context that is `implied`.
+fn members_within(entry: Entry<'_>, implied: &str) -> Map<String, Value> {
+    let content = &entry.version.schema.content;
+    let mut members = content.members();
+    if entry.subject.context() != implied && !content.references.is_empty() {
+        let qualified = |it: &Reference| json!(Reference { subject: entry.subject.qualify(&it.subject), ..it.clone() });
+        members.insert("references".to_owned(), content.references.iter().map(qualified).collect());
+    }
     members.insert("subject".to_owned(), json!(entry.subject.as_str()));
     members.insert("version".to_owned(), json!(entry.number));
     members.insert("id".to_owned(), json!(entry.version.id));
@@ -78,9 +85,25 @@ pub(super) fn members(entry: Entry<'_>) -> Map<String, Value> {
     members
 }
 
+/// Whether `referenceFormat` asks for the context of all references that are not in the default one.
+fn wants_qualified(request: &ApiRequest) -> Result<bool, ApiError> {
+    match request.text("referenceFormat") {
+        None => Ok(false),
+        Some("qualified") => Ok(true),
+        Some(format) => Err(ApiError::unsupported(&format!("referenceFormat={format:.50}"))),
+    }
+}
+
+/// A version as the answer to a request. Most clients look for its references in the context of their URL, where the
+/// same names may be other schemas.
+pub(super) fn members(request: &ApiRequest, entry: Entry<'_>) -> Result<Map<String, Value>, ApiError> {
+    let is_asked = wants_qualified(request)? && entry.subject.context() != DEFAULT_CONTEXT;
+    Ok(members_within(entry, if is_asked { DEFAULT_CONTEXT } else { &request.context }))
+}
+
 /// Like [`members`], with the text in the `format` of the request.
 pub(super) fn formatted(state: &State, request: &ApiRequest, entry: Entry<'_>) -> Result<Value, ApiError> {
-    let mut members = members(entry);
+    let mut members = members(request, entry)?;
     let content = &entry.version.schema.content;
     match (request.text("format"), SchemaType::named(&content.type_name)) {
         (Some("serialized"), Some(SchemaType::Protobuf)) => {
@@ -131,7 +154,11 @@ pub(super) fn schemas(state: &State, request: &ApiRequest) -> Decided {
         let latest = included.next_back();
         included.take_while(move |_| !is_latest_only).chain(latest)
     });
-    request.page(entries, |entry| members(entry).into())
+    // Tools copy schemas from this list, and other references would give them other GUIDs.
+    let is_qualified = wants_qualified(request)?;
+    request.page(entries, |entry| {
+        members_within(entry, if is_qualified { DEFAULT_CONTEXT } else { entry.subject.context() }).into()
+    })
 }
 
 pub(super) fn versions(state: &State, request: &ApiRequest, subject: &Subject) -> Decided {
@@ -146,10 +173,10 @@ pub(super) fn version(state: &State, request: &ApiRequest, subject: &Subject, ve
     Ok(formatted(state, request, entry)?.into())
 }
 
-/// Searches in the subject. A deserializer that has got a schema of another context asks for its references and its
-/// version without that context, and with `deleted=true`. It gets them unless the contexts disagree.
+/// Searches in the subject. A deserializer that has a schema of another context asks for its version, and for the
+/// references of its reader's schema, without that context and with `deleted=true`.
 pub(super) fn in_any_context<'a>(
-    state: &State,
+    state: &'a State,
     filter: Filter,
     subject: &Subject,
     search: impl Fn(&Subject) -> Result<Entry<'a>, ApiError>,
@@ -158,10 +185,26 @@ pub(super) fn in_any_context<'a>(
         if error.code != Code::NoSubject || filter != Filter::All || subject.context() != DEFAULT_CONTEXT {
             return Err(error);
         }
-        let mut found = state.contexts().filter_map(|context| search(&Subject::within(context, subject.name())).ok());
-        let first = found.next();
-        first.filter(|first| found.all(|it| it.version.schema.content == first.version.schema.content)).ok_or(error)
+        let found = state.contexts().filter_map(|context| search(&Subject::within(context, subject.name())).ok());
+        agreed(state, found).ok().flatten().ok_or(error)
     })
+}
+
+/// The first of the versions that a request may mean. Fails if they differ, also in what their references lead to,
+/// because a consumer would decode wrongly with a guess.
+fn agreed<'a>(state: &'a State, mut entries: impl Iterator<Item = Entry<'a>>) -> Result<Option<Entry<'a>>, ApiError> {
+    let Some(first) = entries.next() else { return Ok(None) };
+    let meaning = |entry: Entry<'a>| {
+        let content = &entry.version.schema.content;
+        (content, Dependencies::of(state, entry.subject, content).ok().map(|it| it.texts()))
+    };
+    match entries.find(|entry| meaning(*entry) != meaning(first)) {
+        Some(other) => Err(Code::NoSchema.because(format!(
+            "Schema not found: the request fits both {} and {}, which differ. Add /contexts/NAME to the URL.",
+            first.subject, other.subject
+        ))),
+        None => Ok(Some(first)),
+    }
 }
 
 pub(super) fn referrers(state: &State, request: &ApiRequest, subject: &Subject, version: &str) -> Decided {
@@ -183,30 +226,40 @@ pub(super) fn latest_with_metadata(state: &State, request: &ApiRequest, subject:
     Ok(formatted(state, request, found.ok_or_else(no_schema)?)?.into())
 }
 
+/// The subject that the parameter `subject` means. Another registry may have made it an alias, also of a subject in a
+/// context with other ids.
+fn named_subject(state: &State, request: &ApiRequest) -> Subject {
+    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    settings::alias(state, &subject).unwrap_or(subject)
+}
+
 /// The version that an id in a path means. The parameter `subject` says in which context to look.
 pub(super) fn find_id<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
     let missing = || Code::NoSchema.because(format!("Schema {text:.50} not found"));
     let id = text.parse().map_err(|_| missing())?;
-    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    let subject = named_subject(state, request);
     let meant = state.by_id(subject.context(), id);
     if subject.name().is_empty() {
         return meant.ok_or_else(missing);
     }
-    // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
-    let others = state.contexts().filter(|context| subject.context() == DEFAULT_CONTEXT && *context != DEFAULT_CONTEXT);
-    let of_subject = [subject.context()].into_iter().chain(others).find_map(|context| {
+    let of_subject = |context: &str| {
         // If another registry has given the id to several schemas, the records of this subject have its own.
         let named = Subject::within(context, subject.name());
         let with_id = state.versions(&named).filter(|entry| entry.version.id == id);
         with_id.max_by_key(|entry| !entry.version.is_deleted)
-    });
-    of_subject.or(meant).ok_or_else(missing)
+    };
+    let found = match of_subject(subject.context()) {
+        // A deserializer names the subject of its topic, and leaves it to the registry to find the context of that.
+        None if subject.context() == DEFAULT_CONTEXT => agreed(state, state.contexts().filter_map(of_subject))?,
+        found => found,
+    };
+    found.or(meant).ok_or_else(missing)
 }
 
 /// Whether the id is taken from another subject or context than that of the request. The subject of the request may
 /// just have got it, with another schema.
 pub(super) fn is_fallback(state: &State, request: &ApiRequest, id: &str) -> bool {
-    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    let subject = named_subject(state, request);
     !subject.name().is_empty() && find_id(state, request, id).is_ok_and(|entry| *entry.subject != subject)
 }
 
@@ -247,26 +300,15 @@ fn guid_holders<'a>(state: &'a State, text: &str) -> Result<Vec<Entry<'a>>, ApiE
 /// The version that a GUID in a path means. Equal references may lead to other schemas in each context, so the request
 /// must then tell them apart, by its context or by the parameter `subject`.
 pub(super) fn find_guid<'a>(state: &'a State, request: &ApiRequest, text: &str) -> Result<Entry<'a>, ApiError> {
-    let subject = Subject::within(&request.context, request.text("subject").unwrap_or_default());
+    let subject = named_subject(state, request);
     let fitness = |entry: &Entry<'_>| {
         let context = entry.subject.context();
         let has_subject = state.holders(context, entry.version.id).any(|it| it.subject.name() == subject.name());
         (has_subject && subject.context() == DEFAULT_CONTEXT, context == subject.context())
     };
-    let mut entries = guid_holders(state, text)?;
+    let entries = guid_holders(state, text)?;
     let best = entries.iter().map(fitness).max();
-    entries.retain(|entry| Some(fitness(entry)) == best);
-    let used = |entry: Entry<'a>| {
-        Dependencies::of(state, entry.subject, &entry.version.schema.content).ok().map(|it| it.texts())
-    };
-    let first = entries[0];
-    match entries[1..].iter().find(|entry| used(**entry) != used(first)) {
-        Some(other) => Err(Code::NoSchema.because(format!(
-            "Schema not found: the GUID has other references in {} than in {}. Add /contexts/NAME to the URL.",
-            first.subject, other.subject
-        ))),
-        None => Ok(first),
-    }
+    agreed(state, entries.into_iter().filter(|entry| Some(fitness(entry)) == best))?.ok_or_else(no_schema)
 }
 
 pub(super) fn schema_with_guid(state: &State, request: &ApiRequest, guid: &str) -> Decided {

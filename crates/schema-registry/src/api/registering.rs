@@ -35,7 +35,7 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
         let has_other_number = candidate.version.is_some_and(|number| number != known.number);
         let is_import_of_another = has_other_number && mode == Mode::Import;
         if !has_other_id && !is_import_of_another {
-            return Ok(answer_for_known(known));
+            return answer_for_known(request, known);
         }
     }
     modes::check_writable(state, subject)?;
@@ -51,10 +51,10 @@ pub(super) fn register(state: &State, request: &ApiRequest, subject: &Subject) -
     }
 }
 
-fn answer_for_known(entry: Entry<'_>) -> Decision {
-    let mut members = reading::members(entry);
+fn answer_for_known(request: &ApiRequest, entry: Entry<'_>) -> Decided {
+    let mut members = reading::members(request, entry)?;
     members.remove("subject");
-    Value::from(members).into()
+    Ok(Value::from(members).into())
 }
 
 fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
@@ -76,7 +76,7 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         return Err(ApiError::unsupported("rule sets, which a new version would inherit from the latest one"));
     }
     let mut content = candidate.content;
-    let metadata = content.metadata.or_else(|| latest?.metadata.clone());
+    let metadata = content.metadata.or_else(|| Some(Box::new(inherited(latest?.metadata.as_deref()?, number))));
     content.metadata = metadata.filter(|metadata| **metadata != Metadata::default());
     let known = state.by_guid(subject.context(), content.guid()).find(|it| it.version.schema.content == content);
     let id = match known {
@@ -91,6 +91,15 @@ fn add(state: &State, subject: &Subject, candidate: Candidate) -> Decided {
         None => state.highest_id(subject.context()).checked_add(1).ok_or_else(|| used_up("ids of this context"))?,
     };
     Ok(stored(subject, number, id, content, Right::Topic(Operation::Write, subject.topic())))
+}
+
+/// The metadata that version `number` takes from its predecessor. Clients select a version by Confluent's property.
+fn inherited(predecessor: &Metadata, number: i32) -> Metadata {
+    let mut metadata = predecessor.clone();
+    if let Some(version) = metadata.properties.get_mut("confluent:version") {
+        *version = number.to_string();
+    }
+    metadata
 }
 
 /// Stores the text as it was sent, and checks no rules, because another registry has accepted it.

@@ -57,10 +57,15 @@ pub(super) fn check_understood(state: &State, subject: &Subject) -> Result<(), A
     Ok(())
 }
 
-/// Refuses a subject that another registry has made an alias of another one.
+/// The subject of which another registry has made this one an alias.
+pub(super) fn alias(state: &State, subject: &Subject) -> Option<Subject> {
+    let name = state.config(subject)?.get("alias")?.as_str()?;
+    (!name.is_empty() && !subject.name().is_empty()).then(|| Subject::within(subject.context(), name))
+}
+
+/// Refuses a subject that is an [alias].
 pub(super) fn check_no_alias(state: &State, subject: &Subject) -> Result<(), ApiError> {
-    let is_alias = state.config(subject).and_then(|settings| settings.get("alias")).is_some_and(|it| !is_empty(it));
-    if is_alias { check_understood(state, subject) } else { Ok(()) }
+    if alias(state, subject).is_some() { check_understood(state, subject) } else { Ok(()) }
 }
 
 pub(super) fn get(state: &State, request: &ApiRequest, scope: &Subject) -> Decided {

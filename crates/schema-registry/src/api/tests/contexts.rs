@@ -32,6 +32,73 @@ fn deserializer_finds_references_and_versions_in_the_context_of_its_schema() {
     assert_eq!(registry.call(reference), Err(40401));
 }
 
+/// The subject of the first reference in the answer.
+fn reference_in(registry: &mut Registry, path: &str) -> Result<Value, u16> {
+    registry.call(&format!("GET {path}")).map(|answer| answer["references"][0]["subject"].clone())
+}
+
+#[test]
+fn references_name_their_context_unless_it_is_that_of_the_url() {
+    let mut registry = Registry::default();
+    register_price(&mut registry, ".", "offers", 4);
+    let guid = register_price(&mut registry, ".a", "prices", 8);
+    for (path, reference) in [
+        ("/schemas/ids/2?subject=prices", ":.a:money"),
+        (format!("/schemas/guids/{guid}?subject=prices").as_str(), ":.a:money"),
+        (format!("/contexts/.b/schemas/guids/{guid}?subject=:.a:").as_str(), ":.a:money"),
+        ("/subjects/:.a:prices/versions/latest", ":.a:money"),
+        ("/contexts/.a/subjects/:.:offers/versions/1", ":.:money"),
+        ("/contexts/.a/schemas/ids/2?subject=prices", "money"),
+        ("/contexts/.a/schemas/ids/2?referenceFormat=qualified", ":.a:money"),
+        ("/schemas/ids/2?subject=offers", "money"),
+        ("/schemas/ids/2?referenceFormat=qualified", "money"),
+    ] {
+        assert_eq!(reference_in(&mut registry, path), Ok(json!(reference)), "{path}");
+    }
+    assert_eq!(reference_in(&mut registry, "/schemas/ids/2?referenceFormat=short"), Err(422));
+    for (query, reference) in [("", "money"), ("&referenceFormat=qualified", ":.a:money")] {
+        let listed = registry.call(&format!("GET /schemas?subjectPrefix=:.a:prices{query}")).unwrap();
+        assert_eq!(listed[0]["references"][0]["subject"], reference);
+    }
+}
+
+#[test]
+fn schema_is_found_with_the_references_that_it_was_served_with() {
+    let mut registry = Registry::default();
+    register_price(&mut registry, ".a", "prices", 8);
+    let served = registry.call("GET /schemas/ids/2?subject=prices").unwrap();
+    let body = json!({"schema": served["schema"], "references": served["references"]});
+    for path in ["prices?deleted=true", ":.a:prices", ":.a:prices/versions"] {
+        assert_eq!(registry.send(&format!("POST /subjects/{path}"), &body).unwrap()["version"], 1, "{path}");
+    }
+}
+
+#[test]
+fn request_without_a_context_is_refused_if_the_contexts_that_fit_it_differ() {
+    let mut registry = Registry::default();
+    let (by_id, by_version) = ("/schemas/ids/2?subject=prices", "/subjects/prices/versions/1?deleted=true");
+    for context in [".a", ".b"] {
+        register_price(&mut registry, context, "prices", 8);
+        assert_eq!(reference_in(&mut registry, by_id), Ok(json!(":.a:money")));
+    }
+    register_price(&mut registry, ".c", "prices", 4);
+    assert_eq!(reference_in(&mut registry, by_id), Err(40403));
+    assert_eq!(reference_in(&mut registry, by_version), Err(40401));
+    register_price(&mut registry, ".", "prices", 2);
+    assert_eq!(reference_in(&mut registry, by_id), Ok(json!("money")));
+}
+
+#[test]
+fn id_is_taken_from_the_context_to_which_an_alias_leads() {
+    let mut registry = Registry::default();
+    registry.register("other", "\"int\"").unwrap();
+    registry.register(":.a:orders", "\"string\"").unwrap();
+    let key = r#"{"keytype":"CONFIG","subject":"copy-value","magic":0}"#;
+    registry.append_foreign(key, Some(json!({"alias": ":.a:orders"})));
+    assert_eq!(registry.call("GET /schemas/ids/1/schema?subject=copy-value"), Ok(json!("\"string\"")));
+    assert_eq!(registry.call("GET /subjects/copy-value/versions/latest"), Err(422));
+}
+
 #[test]
 fn serializer_gets_no_id_of_another_context() {
     let mut registry = Registry::default();

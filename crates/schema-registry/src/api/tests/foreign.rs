@@ -168,3 +168,16 @@ fn ambiguity_depends_on_what_a_schema_says() {
         }
     }
 }
+
+#[test]
+fn new_version_does_not_inherit_the_number_in_confluents_metadata() {
+    let mut registry = Registry::default();
+    let stored = json!({"id": 1, "schema": record(&[]), "metadata": {"properties": {"confluent:version": "1"}}});
+    registry.append_foreign(FIRST, Some(stored));
+    registry.call("POST /dohle/take-over").unwrap();
+    registry.register("a", &record(&["b"])).unwrap();
+    for number in [1, 2] {
+        let found = registry.call(&format!("GET /subjects/a/metadata?key=confluent:version&value={number}"));
+        assert_eq!(found.unwrap()["version"], number);
+    }
+}
