@@ -40,6 +40,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("aborted_records_and_compacted_topics_get_a_warning", warnings),
         trial("record_that_is_dated_ahead_is_shown_and_can_be_sent", dated_ahead),
         trial("each_record_goes_once_through_kills_and_rival_commands", once),
+        trial_with_brokers("dead_letters::offline_partition_is_named".to_owned(), || {
+            offline().map(|()| Completion::Completed)
+        }),
     ]
 }
 
@@ -343,4 +346,14 @@ fn once(queue: &Queue) -> Result<()> {
         same("the records that were sent again", &expected, &found)?;
     }
     Ok(())
+}
+
+fn offline() -> Result<()> {
+    let mut nodes = nodes::with_roles([(1, Roles::Combined), (2, Roles::Broker)])?.settings(SETTINGS).start()?;
+    let address = nodes[1].address();
+    tool(&address, "kafka-topics --create --topic dlq.jobs --replica-assignment 2")?;
+    nodes[2].stop()?;
+    let finished = start(&address, "dead-letters --group workers --dead-letter-topic dlq.jobs")?.finish(PATIENCE)?;
+    ensure!(!finished.status.success(), "the command has succeeded: {finished:?}");
+    has(&[finished.text()], &["The partition dlq.jobs-0 has no leader."])
 }

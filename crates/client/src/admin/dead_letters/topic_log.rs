@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::{BatchHeader, Record, crc_is_right, records_within};
+use tokio::time::Instant;
 
 use crate::admin::only;
 use crate::cluster::Cluster;
@@ -13,6 +14,32 @@ use crate::fetcher::{FetchPosition, FetchedBatch, IsolationLevel, TopicReader, T
 use crate::leaders::unanswered;
 
 const FETCH_BYTES: usize = 256 << 10;
+/// A partition that has no leader for so long is offline. An election takes less.
+const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+
+/// The attempts of one operation on a partition.
+struct Attempts {
+    cluster: Cluster,
+    partition: i32,
+    leaderless_since: Option<Instant>,
+}
+
+impl Attempts {
+    fn new(cluster: Cluster, partition: i32) -> Self {
+        Self { cluster, partition, leaderless_since: None }
+    }
+
+    /// Waits before the next attempt, unless the partition is offline or the operation has no time left.
+    async fn wait_after(&mut self, error: &ClientError, topic: &str) -> Result<(), ClientError> {
+        let is_leaderless = error.code() == Some(ErrorCode::LeaderNotAvailable);
+        self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+        if self.leaderless_since.is_some_and(|since| since.elapsed() >= LEADERLESS_MAX) {
+            let text = format!("The partition {topic}-{} has no leader.", self.partition);
+            return Err(ClientError::refused(ErrorCode::LeaderNotAvailable.code(), Some(&text)));
+        }
+        self.cluster.wait_after(error).await
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct TopicLog {
@@ -50,12 +77,12 @@ impl TopicLog {
 
     /// The offsets from the start of a partition to its high watermark.
     pub(super) async fn offsets(&self, partition: i32) -> Result<Range<i64>, ClientError> {
-        let cluster = self.cluster.operation("listOffsets");
+        let mut attempts = Attempts::new(self.cluster.operation("listOffsets"), partition);
         loop {
             let start = only(self.reader.start_offsets(&[partition]).await);
             let end = only(self.reader.end_offsets(&[partition], IsolationLevel::ReadUncommitted).await);
             match start.and_then(|start| Ok(start..end?)) {
-                Err(error) if error.is_transient() => cluster.wait_after(&error).await?,
+                Err(error) if error.is_transient() => attempts.wait_after(&error, self.topic()).await?,
                 offsets => return offsets,
             }
         }
@@ -67,7 +94,7 @@ impl TopicLog {
         partition: i32,
         rest: &mut Range<i64>,
     ) -> Result<Option<(i64, FetchedBatch)>, ClientError> {
-        let cluster = self.cluster.operation("fetch");
+        let mut attempts = Attempts::new(self.cluster.operation("fetch"), partition);
         while !rest.is_empty() {
             let (fetched_partition, fetch_offset, batches) = &self.fetched;
             let found = batches.get(batches.partition_point(|batch| batch.header.last_offset() < rest.start));
@@ -95,7 +122,7 @@ impl TopicLog {
                     unanswered()
                 }
             };
-            cluster.wait_after(&error).await?;
+            attempts.wait_after(&error, self.topic()).await?;
         }
         Ok(None)
     }
