@@ -296,6 +296,27 @@ fn power_cut_leaves_the_log_no_shorter_than_the_start_offset_of_a_new_queue() {
 }
 
 #[test]
+fn power_cut_leaves_a_purged_log_no_shorter_than_the_start_offset_of_a_new_queue() {
+    simulate_one(15, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        let earliest = [("share.auto.offset.reset", "earliest")];
+        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
+            site.ask_any(async |client| client.configure_group(group, &earliest).await).await.unwrap();
+            for _ in 0..10 {
+                site.write((JOBS, 0), &["purged"]).await;
+            }
+            let start_offset = end_of(site, (JOBS, 0)).await;
+            site.delete_records((JOBS, 0), start_offset).await.unwrap();
+            wait_for_new_job(site, group).await;
+            site.kill(1);
+            site.world().disk(1).power_loss();
+            site.start(1).await;
+            assert!(end_of(site, (JOBS, 0)).await >= start_offset, "{group}");
+        }
+    });
+}
+
+#[test]
 fn producer_that_outlives_a_power_cut_commits_in_the_partition_that_its_coordinator_has_lost() {
     simulate_one(11, ONE, async |site| {
         let case = || Case { id: "billing".to_owned(), versions: Versions::NEWEST, partition: ELSEWHERE };

@@ -162,7 +162,8 @@ impl SharePartition {
     /// took them and left the start offset, the group would skip the records that get their offsets.
     async fn first_start_offset(&self, policy: OffsetReset, latest: Offset) -> Result<Offset, ErrorCode> {
         let offset = self.reset_offset(policy, latest).await?;
-        if offset > self.log.reader().log_start_offset() {
+        // The log start offset is no limit, because a power cut may also undo the deletion that has raised it.
+        if offset > Offset(0) {
             self.log.flush().await.map_err(|_| ErrorCode::KafkaStorageError)?;
         }
         Ok(offset)
