@@ -91,7 +91,7 @@ pub struct MirrorConfig {
     pub throttled_rate: i64,
     /// Whether a partition truncates by itself when the source has lost records.
     pub unclean_leader_election_enable: bool,
-    /// Whether a compacted partition fails when it may have missed tombstones or markers.
+    /// Whether a partition fails at a gap that may hide tombstones, markers or damaged records.
     pub delete_retention_check_enable: bool,
     /// How often topics, settings, ACLs and quotas are copied.
     pub metadata_refresh_interval: Duration,

@@ -6,7 +6,7 @@ mod tests;
 
 use std::ops::Range;
 
-use dohle_log::batch_headers;
+use dohle_log::{batch_headers, shows_compaction};
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::mirrors::MirrorFailureCause;
 use dohle_protocol::record_batch::{BatchError, BatchHeader, crc_is_right};
@@ -64,6 +64,23 @@ impl Failure {
         let count = count.max(1);
         let recovery_offset = next.unwrap_or(end.plus(count).min(source_end.max(end.plus(1))));
         let message = format!("The source has a damaged batch at the offsets {end} to {}.", recovery_offset.0 - 1);
+        Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }
+    }
+
+    /// The source continues at `next`, and nothing shows that compaction has removed the offsets before it.
+    pub(super) fn gap(end: Offset, next: Offset, has_open_transaction: bool) -> Self {
+        // The gap may have had the marker that aborts it.
+        let (recovery_offset, consequence) = if has_open_transaction {
+            (end, " A recovery cannot skip them, because a transaction is open there.")
+        } else {
+            (next, "")
+        };
+        let message = format!(
+            "The source returns no records for the offsets {end} to {}, so it may hide a damaged batch, or have lost a \
+             segment.{consequence} If it has compacted the topic, set mirror.delete.retention.check.enable=false until \
+             the mirror has caught up, and resume it.",
+            next.0 - 1
+        );
         Self { cause: MirrorFailureCause::Damaged, recovery_offset, message }
     }
 
@@ -246,6 +263,24 @@ pub(super) fn gaps(batches: &[u8], mut end: Offset) -> impl Iterator<Item = Rang
         let gap = std::mem::replace(&mut end, Offset(header.last_offset() + 1))..Offset(header.base_offset);
         (!gap.is_empty()).then_some(gap)
     })
+}
+
+/// Whether compaction has made the gaps of `batches`. Damage leaves only one in a response.
+pub(super) fn looks_compacted(batches: &[u8], end: Offset) -> bool {
+    shows_compaction(batches) || gaps(batches, end).nth(1).is_some()
+}
+
+/// The first of `batches` that leaves a gap, with its position, if they follow a log that ends at `end`.
+pub(super) fn batch_behind_gap(batches: &[u8], mut end: Offset) -> Option<(usize, BatchHeader)> {
+    let mut position = 0;
+    for header in batch_headers(batches) {
+        if header.base_offset > end.0 {
+            return Some((position, header));
+        }
+        position += header.size_bytes();
+        end = Offset(header.last_offset() + 1);
+    }
+    None
 }
 
 /// The offset after the old messages at the start of `bytes`. A compressed one has the offset of its last record.

@@ -108,6 +108,8 @@ struct LanePartition {
     fetch_size: FetchSize,
     /// Its end at the last sweep, if the source had more then.
     behind_at: Option<Offset>,
+    /// The header of the last batch that the source has not returned for the offsets that it claims.
+    misplaced: Option<[u8; BatchHeader::SIZE_BYTES]>,
 }
 
 pub(super) struct Lane {
@@ -234,7 +236,15 @@ impl Lane {
                 self.waiting.insert(key, Instant::now());
                 let (source_epoch, fetch_size) =
                     (route.source_epoch, FetchSize::new(self.source.config().fetch_max_bytes));
-                LanePartition { source_epoch, route, cursor: None, errors: 0, fetch_size, behind_at: None }
+                LanePartition {
+                    source_epoch,
+                    route,
+                    cursor: None,
+                    errors: 0,
+                    fetch_size,
+                    behind_at: None,
+                    misplaced: None,
+                }
             });
         }
     }

@@ -63,6 +63,8 @@ pub(super) struct Progress {
     pub(super) problem: Option<Problem>,
     /// The number of gaps of the source that have been logged.
     pub(super) logged_gaps: usize,
+    /// Whether fetched records have shown that the source has once compacted this partition.
+    pub(super) has_seen_compaction: bool,
 }
 
 impl Progress {

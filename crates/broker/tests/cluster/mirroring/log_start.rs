@@ -129,30 +129,67 @@ fn damaged_batch_fails_its_partition_until_a_recovery_skips_it() {
 
 #[test]
 fn last_batch_of_a_segment_is_not_copied_to_a_damaged_offset() {
-    simulate(6, [ONE, ONE], async |east, west| {
-        mirror(east, west, &[("segment.ms", "1")], &["a", "b"]).await;
-        let damage = async {
-            east.write(EVENTS, &["c", "d", "e"]).await;
-            // The offset 2 becomes 3.
-            east.wound_at(1, EVENTS, 2, Wound::Flip(7));
-        };
-        unnoticed(east, west, true, damage).await;
-        assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
-        west.try_to(MirrorOperation::Recover).await.unwrap();
-        wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d", "e"]).await;
-    });
+    for policy in ["delete", "compact"] {
+        simulate(6, [ONE, ONE], async |east, west| {
+            mirror(
+                east,
+                west,
+                &[("segment.ms", "1"), ("cleanup.policy", policy), ("min.compaction.lag.ms", "3600000")],
+                &["a", "b"],
+            )
+            .await;
+            let damage = async {
+                east.write(EVENTS, &["c", "d", "e"]).await;
+                // The offset 2 becomes 3.
+                east.wound_at(1, EVENTS, 2, Wound::Flip(7));
+            };
+            unnoticed(east, west, true, damage).await;
+            assert_eq!(west.wait_for_failure(MirrorFailureCause::Damaged).await.recovery_offset, 3);
+            west.try_to(MirrorOperation::Recover).await.unwrap();
+            wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d", "e"]).await;
+        });
+    }
 }
 
 #[test]
 fn gap_of_a_topic_that_is_no_longer_compacted_is_copied() {
     simulate(6, [ONE, ONE], async |east, west| {
         east.create_topic(TOPIC, 1, COMPACTED).await;
-        east.write(EVENTS, &["a=1", "a=2", "a=3", "b=4"]).await;
-        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["3", "4"]).await;
+        east.write(EVENTS, &["a=1", "b=2", "a=3", "a=4", "c=5"]).await;
+        wait_for(async || east.read(EVENTS).await, |log| log.values() == ["2", "4", "5"]).await;
         east.configure(TOPIC, &[("cleanup.policy", "delete")]).await;
         catch_up(east, west).await;
-        assert_eq!(west.read(EVENTS).await.values(), ["3", "4"]);
+        assert_eq!(west.read(EVENTS).await.values(), ["2", "4", "5"]);
     });
+}
+
+#[test]
+fn gap_of_a_topic_that_was_never_compacted_fails_its_partition() {
+    for has_open_transaction in [false, true] {
+        simulate(6, [ONE, ONE], async |east, west| {
+            mirror(east, west, &[("delete.retention.ms", "1")], &["a"]).await;
+            let hide = async {
+                if has_open_transaction {
+                    let mut producer = east.transactional_producer("writer", Versions::NEWEST).await;
+                    east.send_in_transaction(&mut producer, EVENTS, &["b"]).await.unwrap();
+                } else {
+                    east.write(EVENTS, &["b"]).await;
+                }
+                east.write(EVENTS, &["c", "d"]).await;
+                // The source then passes over this batch without an error, as Kafka does at once.
+                east.wound_at(1, EVENTS, 2, Wound::Flip(65));
+                east.check_now(1, TOPIC).await;
+                east.accept_loss(1, &east.wait_for_loss(1).await, false).await.unwrap();
+            };
+            unnoticed(east, west, true, hide).await;
+            let failed = west.wait_for_failure(MirrorFailureCause::Damaged).await;
+            assert_eq!(failed.recovery_offset, if has_open_transaction { 2 } else { 3 });
+            if !has_open_transaction {
+                west.try_to(MirrorOperation::Recover).await.unwrap();
+                wait_for(async || west.read(EVENTS).await, |log| log.values() == ["a", "b", "d"]).await;
+            }
+        });
+    }
 }
 
 #[test]

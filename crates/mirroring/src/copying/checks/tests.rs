@@ -96,3 +96,11 @@ fn gaps_before_and_between_batches_are_found() {
     assert_eq!(found(7), [(7, 10), (14, 20)]);
     assert_eq!(found(11), [(14, 20)]);
 }
+
+#[test]
+fn single_gap_is_no_sign_of_compaction() {
+    let batches = [batch(10, 1, "a"), batch(12, 1, "b"), batch(20, 1, "c")].concat();
+    assert!(looks_compacted(&batches, Offset(7)) && !looks_compacted(&batches, Offset(10)));
+    let found = |end| batch_behind_gap(&batches, Offset(end)).map(|(position, it)| (position, it.base_offset));
+    assert_eq!([found(7), found(10)], [Some((0, 10)), Some((batches.len() / 3 * 2, 20))]);
+}

@@ -60,10 +60,10 @@ impl LanePartition {
             return Err(MirrorError::Outdated.into());
         };
         let source_end = Offset(answer.high_watermark.clamp(0, OFFSET_MAX));
-        let is_compacted = || led.partition.config().cleanup_policy.compact;
         let begins_response = cursor.unconfirmed.is_none();
         // A topic keeps an empty policy even if its source compacts again.
-        let may_compact = || is_compacted() || !led.partition.config().cleanup_policy.delete;
+        let may_compact =
+            || led.partition.config().cleanup_policy.compact || !led.partition.config().cleanup_policy.delete;
         let fetched = answer.records.unwrap_or_default();
         let Some(mut records) = cursor.new_records(fetched, source_end, may_compact)? else { return Ok(()) };
         if let Some(start) = cursor.gap_end {
@@ -85,8 +85,12 @@ impl LanePartition {
         let doubted = cursor.doubted.take();
         // Another batch has the offsets that the doubted one claims.
         let misplaced = doubted.filter(|header| !records.starts_with(header));
-        if let Some(header) = &misplaced {
-            records = Bytes::copy_from_slice(header);
+        if let Some(header) = misplaced {
+            // Compaction may have changed it meanwhile, but not twice.
+            if self.misplaced.replace(header) != misplaced {
+                return Err(damaged_batch(cursor.end));
+            }
+            records = Bytes::copy_from_slice(&header);
         }
         // The log finds a wrong checksum first, so that no healthy batch is verified twice.
         let overlaps = batch_headers(&records).next().is_some_and(|first| first.base_offset < cursor.end.0);
@@ -103,35 +107,30 @@ impl LanePartition {
             other => other,
         };
         let mut found = if is_corrupt || misplaced.is_some() { (0, Some(BatchObstacle::Malformed)) } else { inspect() };
-        // A response ends with its segment. Without compaction, a gap before its last batch is probably a wrong offset.
-        match doubtful_batch(&records, found.0, cursor.end).filter(|_| !is_compacted()) {
+        let gap = led.unexplained_gap(shared, cursor.end, &records[..found.0]);
+        // A response ends with its segment, so a gap before its last batch may be a wrong offset.
+        match doubtful_batch(&records, found.0, cursor.end) {
             Some((0, header)) if header.last_offset() >= source_end.0 => found = (0, Some(BatchObstacle::Malformed)),
             Some((0, _)) if doubted.is_none() => (cursor.doubted, found) = (records.first_chunk().copied(), (0, None)),
             Some((position @ 1.., _)) => found = (position, None),
             _ => {}
         }
+        if let Some((position @ 1.., _)) = gap {
+            found = (position, None);
+        }
         match found {
             (0, None) => {}
-            (0, Some(BatchObstacle::OldFormat(behind))) => {
-                cursor.end = led.skip_or_fail(shared, cursor.end, Failure::old_format(cursor.end, behind)).await?;
+            (0, Some(obstacle)) => {
+                cursor.end = led.meet(shared, cursor.end, obstacle, &records, source_end, self.errors).await?;
             }
-            (0, Some(BatchObstacle::LateEpoch)) => {
-                return Err(CopyError::Transient(
-                    "The leader epochs have yet to be raised above the source's.".to_owned(),
-                ));
-            }
-            (0, Some(BatchObstacle::Malformed)) if self.errors >= DAMAGED_ATTEMPTS => {
-                cursor.end = led.pass_damage_or_fail(shared, cursor.end, &records, source_end).await?;
-            }
-            (0, Some(BatchObstacle::Malformed)) => {
-                return Err(CopyError::Transient(format!(
-                    "The source returns a damaged batch for offset {}.",
-                    cursor.end
-                )));
-            }
-            (size_bytes, _) => {
+            (size_bytes, obstacle) => {
                 let batches = records.slice(..size_bytes);
-                if led.partition.reader().log_start_offset() == cursor.end {
+                let was_empty = led.partition.reader().log_start_offset() == cursor.end;
+                if let Some((0, next)) = gap {
+                    cursor.end =
+                        led.meet_gap(shared, cursor.end, Offset(next.base_offset), &batches, self.errors).await?;
+                }
+                if was_empty {
                     led.progress.lock().empty_at = Some(sent_at);
                 } else if overlaps {
                     return Err(CopyError::Failed(Failure::replaced(cursor.end)));
@@ -141,6 +140,10 @@ impl LanePartition {
                 let end = led.append(shared, cursor.end, batches.clone(), source_end).await?;
                 led.log_gaps(std::mem::replace(&mut cursor.end, end), &batches);
                 cursor.uncommitted.1 += size_bytes;
+                // Kafka passes over a batch whose offset is too low, unless the fetch begins with the one before it.
+                if obstacle == Some(BatchObstacle::Malformed) {
+                    return Err(damaged_batch(cursor.end));
+                }
             }
         }
         // This log deletes records by that start, so one that no log can have does not count.
@@ -160,6 +163,10 @@ impl LanePartition {
             }
         }
     }
+}
+
+fn damaged_batch(end: Offset) -> CopyError {
+    CopyError::Transient(format!("The source returns a damaged batch for offset {end}."))
 }
 
 impl Cursor {
@@ -200,7 +207,46 @@ impl LedPartition {
         }
     }
 
-    /// Kafka answers for a batch with a damaged length, or for a lost segment, with the records of the next segment.
+    /// Returns the new end if the obstacle with which `records` begin may be skipped. There were `errors` in a row.
+    async fn meet(
+        &self,
+        shared: &Shared,
+        end: Offset,
+        obstacle: BatchObstacle,
+        records: &[u8],
+        source_end: Offset,
+        errors: u32,
+    ) -> Result<Offset, CopyError> {
+        match obstacle {
+            BatchObstacle::OldFormat(behind) => self.skip_or_fail(shared, end, Failure::old_format(end, behind)).await,
+            BatchObstacle::LateEpoch => {
+                Err(CopyError::Transient("The leader epochs have yet to be raised above the source's.".to_owned()))
+            }
+            BatchObstacle::Malformed if errors < DAMAGED_ATTEMPTS => Err(damaged_batch(end)),
+            BatchObstacle::Malformed => {
+                self.pass_damage_or_fail(shared, end, records, Failure::damaged(end, records, source_end)).await
+            }
+        }
+    }
+
+    /// The same for an unexplained gap before `batches`, which begin at `next`.
+    async fn meet_gap(
+        &self,
+        shared: &Shared,
+        end: Offset,
+        next: Offset,
+        batches: &[u8],
+        errors: u32,
+    ) -> Result<Offset, CopyError> {
+        // The topic may be about to get another `cleanup.policy`.
+        if errors < DAMAGED_ATTEMPTS {
+            return Err(CopyError::Transient(format!("The source returns no records for offset {end}.")));
+        }
+        let has_open_transaction = self.partition.reader().last_stable_offset(end) < end;
+        self.pass_damage_or_fail(shared, end, batches, Failure::gap(end, next, has_open_transaction)).await
+    }
+
+    /// A topic that was once compacted may also have gaps from damage.
     fn log_gaps(&self, end: Offset, batches: &[u8]) {
         if self.partition.config().cleanup_policy.compact || shows_compaction(batches) {
             return;

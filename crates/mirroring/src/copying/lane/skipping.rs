@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dohle_log::has_gap;
 use dohle_metadata::Image;
 use dohle_metadata::mirrors::MirrorFailure;
 use dohle_model::{LeaderEpoch, Offset};
@@ -12,7 +13,7 @@ use dohle_seams::OffloadExt;
 
 use super::CopyError;
 use crate::copying::assigning::copied_topic;
-use crate::copying::checks::Failure;
+use crate::copying::checks::{Failure, batch_behind_gap, looks_compacted};
 use crate::copying::{LedPartition, Shared};
 
 impl LedPartition {
@@ -45,15 +46,30 @@ impl LedPartition {
         passed.ok_or_else(|| CopyError::Failed(Failure::narrow_gap(end)))
     }
 
-    /// Continues behind the damaged batch with which `bytes` begin, if an operator has permitted exactly that.
+    /// The first of `batches` behind a gap that compaction does not explain, with its position. Kafka answers for a
+    /// batch with a damaged offset or length, and for a lost segment, with the records after it.
+    pub(super) fn unexplained_gap(&self, shared: &Shared, end: Offset, batches: &[u8]) -> Option<(usize, BatchHeader)> {
+        let (policy, reader) = (self.partition.config().cleanup_policy, self.partition.reader());
+        if policy.compact || !policy.delete || !has_gap(batches, end) {
+            return None;
+        }
+        let mut progress = self.progress.lock();
+        progress.has_seen_compaction |= looks_compacted(batches, end);
+        let was_compacted = progress.has_seen_compaction || reader.cleaned_end() > reader.local_log_start_offset();
+        batch_behind_gap(batches, end)
+            .filter(|_| !was_compacted && shared.source.load().config().delete_retention_check_enable)
+    }
+
+    /// Continues behind a damaged batch or a gap, if an operator has permitted exactly that. The fetched `bytes` have
+    /// the leader epoch for the skipped offsets.
     pub(super) async fn pass_damage_or_fail(
         &self,
         shared: &Shared,
         end: Offset,
         bytes: &[u8],
-        source_end: Offset,
+        failure: Failure,
     ) -> Result<Offset, CopyError> {
-        let (image, failure) = (shared.image.load_full(), Failure::damaged(end, bytes, source_end));
+        let image = shared.image.load_full();
         let topic = copied_topic(&image, self.partition.key()).ok_or(MirrorError::Outdated)?;
         let is_planned =
             |it: &MirrorFailure| (it.cause, it.recovery_offset) == (failure.cause, failure.recovery_offset);
