@@ -24,6 +24,8 @@ const TRUNCATIONS_MAX: usize = 8;
 
 /// Begins the key among a mirror's copies for the name of a moved topic. Release 0.2.0 keeps unknown keys.
 const MOVED_PREFIX: &str = "moved ";
+/// Begins the key for a copy that a deleted mirror of the same source has added.
+const INHERITED_PREFIX: &str = "inherited ";
 
 /// The setting that says whether a topic deletes or compacts.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -258,6 +260,18 @@ impl Mirrors {
         self.copies.get(name).is_some_and(|keys| keys.contains(key))
     }
 
+    /// The keys of the copies that deleted mirrors of the same source have added. The mirror neither removes these,
+    /// nor adds them again.
+    pub fn inherited_copies(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.copies(name).filter_map(|key| key.strip_prefix(INHERITED_PREFIX))
+    }
+
+    /// Whether [`Self::inherited_copies`] has a key.
+    #[must_use]
+    pub fn has_inherited(&self, name: &str, key: &str) -> bool {
+        self.has_copied(name, &format!("{INHERITED_PREFIX}{key}"))
+    }
+
     /// The names of the topics that were stopped, and then deleted here. They belong to this cluster.
     pub fn moved_topics(&self, name: &str) -> impl Iterator<Item = &str> {
         let keys = self.copies.get(name).into_iter().flat_map(|keys| keys.range(MOVED_PREFIX.to_owned()..));
@@ -366,6 +380,16 @@ pub fn moved_record(mirror: &str, topic: &str, has_moved: bool) -> MirrorRecord 
     let key = format!("{MOVED_PREFIX}{topic}");
     MirrorRecord {
         copies: vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed: !has_moved }],
+        ..Default::default()
+    }
+}
+
+/// The record that adds a key to [`Mirrors::inherited_copies`].
+#[must_use]
+pub fn inherited_record(mirror: &str, key: &str) -> MirrorRecord {
+    let key = format!("{INHERITED_PREFIX}{key}");
+    MirrorRecord {
+        copies: vec![CopyEntry { mirror_name: mirror.to_owned(), key, is_removed: false }],
         ..Default::default()
     }
 }

@@ -154,7 +154,8 @@ impl<'a> Round<'a> {
     fn was_copied(&self, copy: &MirrorCopy) -> bool {
         let (mirrors, key) = (self.target.image.mirrors(), copy.key());
         let source = mirrors.get(self.target.name).map(|mirror| &mirror.source_cluster_id);
-        mirrors.all().any(|it| Some(&it.source_cluster_id) == source && mirrors.has_copied(&it.name, &key))
+        let mut siblings = mirrors.all().filter(|it| Some(&it.source_cluster_id) == source);
+        siblings.any(|it| mirrors.has_copied(&it.name, &key) || mirrors.has_inherited(&it.name, &key))
     }
 
     async fn plan(

@@ -14,7 +14,7 @@ use dohle_protocol::records::metadata::mirror_record::MirrorEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord};
 
 use super::states::{mirror_record, mirror_state_record, set_read_only, topic_record, topic_state_record};
-use super::{Change, Mirror, failures, find, invalid, topics};
+use super::{Change, Mirror, copies, failures, find, invalid, topics};
 use crate::decision::{ApiError, Context, Decision, quoted_topic};
 use crate::producer_ids::jump_record;
 
@@ -299,5 +299,8 @@ fn delete(image: &Image, mirror: &MirrorImage) -> Change {
             "The mirror {name} has topics that are not stopped ({count}). Run `dohle mirror stop` first."
         )));
     }
-    Ok(vec![MirrorRecord { mirrors: vec![MirrorEntry { name, ..Default::default() }], ..Default::default() }.into()])
+    let mut records = copies::hand_over(image, mirror)?;
+    records
+        .push(MirrorRecord { mirrors: vec![MirrorEntry { name, ..Default::default() }], ..Default::default() }.into());
+    Ok(records)
 }

@@ -1,9 +1,10 @@
 //! Stores the ACLs, quotas and settings of groups that a mirror copies, with the checks of Kafka's requests.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dohle_metadata::config_resource_type::GROUP;
+use dohle_metadata::mirrors::{MirrorImage, inherited_record};
 use dohle_metadata::{ConfigResource, Image, MirrorCopy};
 use dohle_model::Uuid;
 use dohle_protocol::messages::CreateAclsRequest;
@@ -12,13 +13,13 @@ use dohle_protocol::messages::create_acls_request::AclCreation;
 use dohle_protocol::mirrors::MirrorState;
 use dohle_protocol::records::metadata::mirror_record::CopyEntry;
 use dohle_protocol::records::metadata::{MetadataRecord, MirrorRecord, RemoveAccessControlEntryRecord};
-use dohle_security::Acl;
+use dohle_security::{Acl, PatternType, Permission, ResourceType};
 
 use super::grants::{foreign_topic, is_part_for_foreign_topic};
 use super::{Change, Mirror, invalid};
 use crate::access_changes::create_acls;
 use crate::config_changes::checked_records;
-use crate::decision::{Context, Decision, Requester};
+use crate::decision::{Context, Decision, RECORDS_MAX, Requester};
 use crate::partition_budget::Headroom;
 use crate::quota_changes;
 
@@ -86,6 +87,33 @@ pub(super) fn copy_record(image: &Image, mirror: &str, key: &str, is_removed: bo
     let former = image.mirrors().all().filter(|it| it.name != mirror && image.mirrors().has_copied(&it.name, key));
     let copies = former.map(|it| entry(&it.name, true)).chain([entry(mirror, is_removed)]).collect();
     MirrorRecord { copies, ..Default::default() }.into()
+}
+
+/// Tells another mirror of the same source what a mirror has added that is about to be deleted. Otherwise the other one
+/// would add again what an operator removes.
+pub(super) fn hand_over(image: &Image, mirror: &MirrorImage) -> Change {
+    let (mirrors, name) = (image.mirrors(), &mirror.name);
+    let heir = mirrors.all().find(|it| it.name != *name && it.source_cluster_id == mirror.source_cluster_id);
+    let Some(heir) = heir else { return Ok(Vec::new()) };
+    // Each mirror adds the denials that it needs, and a grant for one topic concerns only the mirror of that topic.
+    let is_shared = |key: &&str| match MirrorCopy::from_key(key) {
+        Some(MirrorCopy::Acl(acl)) => {
+            let is_for_one_topic =
+                (acl.resource, acl.pattern) == (ResourceType::Topic, PatternType::Literal) && acl.name != "*";
+            acl.permission == Permission::Allow && !is_for_one_topic
+        }
+        other => other.is_some(),
+    };
+    let keys = mirrors.copies(name).filter(is_shared).chain(mirrors.inherited_copies(name));
+    let keys: BTreeSet<&str> = keys.filter(|key| !mirrors.has_inherited(&heir.name, key)).collect();
+    if keys.len() >= RECORDS_MAX {
+        return Err(invalid(format!(
+            "The mirror {name} has copied too many ACLs and quotas to leave them to the mirror {}, which could add \
+             those again that you remove. Keep it for as long as that one exists.",
+            heir.name
+        )));
+    }
+    Ok(keys.into_iter().map(|key| inherited_record(&heir.name, key).into()).collect())
 }
 
 /// Adds to the decision for a client that the quotas and the settings of groups which it changes are no longer copies.

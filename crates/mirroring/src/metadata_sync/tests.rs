@@ -687,16 +687,30 @@ fn new_grant_for_the_user_of_a_stopped_topic_is_not_copied_without_its_denial() 
     cluster.assert_acls(&copied);
 }
 
-/// Lets another mirror of the source copy these ACLs, and removes them as an operator would.
-fn remove_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
-    let configs = vec![AlteredConfig { name: "bootstrap.servers".to_owned(), value: Some("source:9092".to_owned()) }];
-    let (name, source_cluster_id, operation) = ("n".to_owned(), "source".to_owned(), MirrorOperation::Create.code());
+/// Creates or deletes another mirror of the source.
+fn change_other_mirror(cluster: &Cluster, name: &str, operation: MirrorOperation) {
+    let servers = AlteredConfig { name: "bootstrap.servers".to_owned(), value: Some("source:9092".to_owned()) };
+    let configs = Vec::from_iter((operation == MirrorOperation::Create).then_some(servers));
+    let (name, source_cluster_id, operation) = (name.to_owned(), "source".to_owned(), operation.code());
     let request = AlterMirrorRequest { name, source_cluster_id, operation, configs, ..Default::default() };
     assert_eq!(cluster.controller.lock().alter_mirror(&request).error_message, None);
+}
+
+/// Lets another mirror of the source copy these ACLs, and removes them as an operator would.
+fn remove_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
+    add_copies_of_another_mirror(cluster, acls);
+    remove_all_acls(cluster);
+}
+
+fn add_copies_of_another_mirror(cluster: &Cluster, acls: &[&str]) {
+    change_other_mirror(cluster, "n", MirrorOperation::Create);
     let copies = acls.iter().map(|it| ChangedCopy { key: MirrorCopy::Acl(acl(it)).key(), value: Some(String::new()) });
     let update = UpdateMirrorRequest { name: "n".to_owned(), copies: copies.collect(), ..Default::default() };
     cluster.update(update).now_or_never().unwrap().unwrap();
     cluster.assert_acls(acls);
+}
+
+fn remove_all_acls(cluster: &Cluster) {
     let any = DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -715,6 +729,28 @@ fn acl_that_was_removed_here_does_not_return_through_another_mirror_of_its_sourc
     remove_copies_of_another_mirror(&cluster, &[grant]);
     assert!(cluster.settle(&source(&[], &[grant])).contains("it has been removed here"));
     cluster.assert_acls(&[]);
+}
+
+#[test]
+fn acl_that_is_removed_here_does_not_return_although_its_mirror_is_deleted() {
+    for is_removed_first in [true, false] {
+        let (cluster, grant) = (Cluster::new(&[]), "allow ann read group g");
+        add_copies_of_another_mirror(&cluster, &[grant]);
+        if is_removed_first {
+            remove_all_acls(&cluster);
+        }
+        change_other_mirror(&cluster, "first-heir", MirrorOperation::Create);
+        change_other_mirror(&cluster, "n", MirrorOperation::Delete);
+        change_other_mirror(&cluster, "first-heir", MirrorOperation::Delete);
+        if !is_removed_first {
+            // The remaining mirror does not own it.
+            cluster.settle(&source(&[], &[]));
+            cluster.assert_acls(&[grant]);
+            remove_all_acls(&cluster);
+        }
+        assert!(cluster.settle(&source(&[], &[grant])).contains("it has been removed here"));
+        cluster.assert_acls(&[]);
+    }
 }
 
 #[test]
