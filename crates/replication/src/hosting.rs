@@ -429,7 +429,6 @@ impl ReplicaManager {
             metadata_offset: image.metadata_offset(),
             leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
             awaited_founding: image.awaits_first_election(partition).then(|| image.founding()).flatten(),
-            rebuilt_epoch: image.founding().and_then(Founding::rebuild).map(|rebuild| rebuild.leader_epoch),
             source: RecordSource::of(image.mirrors(), topic.id),
             mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),
         })

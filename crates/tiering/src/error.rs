@@ -46,10 +46,19 @@ pub enum TieringError {
     /// The key of the token, which the metadata does not know.
     #[error(
         "the metadata does not know {0}, so another cluster with the same past has written it, or this one has come \
-         back from older disks. Stop the other one. After older disks, only a rebuild of the quorum before the claim \
-         keeps the later remote records. If this one is to go on, run `dohle recover claim-bucket`"
+         back from older disks. Stop the other one. If this one is to go on, run `dohle recover claim-bucket`"
     )]
     ForeignToken(String),
+    /// The partitions whose records keep this cluster from claiming the bucket.
+    #[error(
+        "it would hide the later records that the bucket has for {0}. If this cluster has come back from older disks, \
+         rebuild its quorum, so that its leaders continue after them. If a copy has written them, leave its segments \
+         out with `dohle recover manifest --without`, and move the folder tails away. Then claim the bucket again"
+    )]
+    LaterRecords(String),
+    /// A partition that keeps this cluster from claiming the bucket.
+    #[error("{0} is offline, so the bucket may have records that it lacks. Claim it once all partitions have a leader")]
+    Offline(String),
     /// The key of the token, which this cluster has written.
     #[error(
         "{0} is missing, so this is another bucket than the cluster's: correct the rsm.config settings. If the object \

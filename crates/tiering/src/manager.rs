@@ -161,7 +161,6 @@ impl RemoteLogManager {
             topic_counts: Arc::clone(topic_counts),
             changed: Notify::new(),
             progress: Mutex::default(),
-            copy_check: Mutex::default(),
             damage: Mutex::default(),
         });
         partition.reader().set_remote_log(Arc::new(RemoteReader(Arc::clone(&replica))));
@@ -218,9 +217,10 @@ impl RemoteLogManager {
     /// replaces the token, which shuts out the cluster that has written it.
     ///
     /// # Errors
-    /// If the bucket or the controller fails, or the cluster may only read the bucket.
+    /// If the bucket or the controller fails, the cluster may only read the bucket, or the claim would hide records of
+    /// a partition that this broker leads.
     pub async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
-        self.services.claim_bucket(only_validates).await
+        self.services.claim_bucket(&self.replicas(), only_validates).await
     }
 
     pub(crate) fn note_mismatch(&self, mismatch: Option<TieringError>) {

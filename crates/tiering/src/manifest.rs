@@ -296,6 +296,11 @@ impl Manifest {
         self.restorable_end() > log.end && self.common_end(log) == log.end
     }
 
+    /// The same for the backup of a compacted log with this end.
+    pub(crate) fn is_longer_backup(&self, end: LogEnd) -> bool {
+        end.offset < self.offsets.end && self.agrees_at(end.offset.plus(-1), end.epoch)
+    }
+
     /// The offset up to which the bucket has the local records of a replica, without a gap.
     pub(crate) fn uploaded_end(&self, log: &LocalLog) -> Offset {
         if self.is_backup {

@@ -25,7 +25,7 @@ use crate::status::{RemoteCount, RemoteCounts};
 use crate::store::{RemotePartition, Store};
 use crate::tails::collecting::TailObjects;
 use crate::tails::gathering::TailRequests;
-use crate::task::{CopyCheck, Progress};
+use crate::task::Progress;
 use crate::token::TokenController;
 
 /// So many segments are uploaded at a time, as by Kafka's default. It also limits the deletions and the listings.
@@ -204,8 +204,6 @@ pub(crate) struct TieredReplica {
     /// Wakes the task, because the role or the settings may have changed.
     pub(crate) changed: Notify,
     pub(crate) progress: Mutex<Progress>,
-    /// `None` at first, and after a leader's listing has missed objects. It outlasts the roles.
-    pub(crate) copy_check: Mutex<Option<CopyCheck>>,
     /// The last object that a reader has found damaged or missing, with the offset after its records.
     pub(crate) damage: Mutex<Option<(Offset, TieringError)>>,
 }

@@ -200,6 +200,14 @@ pub(crate) struct SegmentObjects {
 }
 
 impl SegmentObjects {
+    fn add(&mut self, name: &str, size_bytes: u64) {
+        match name {
+            "index" => self.has_index = true,
+            "snapshot" => self.has_snapshot = true,
+            _ => self.chunk_bytes += size_bytes,
+        }
+    }
+
     /// Whether they are all objects of `segment`.
     pub(crate) fn are_complete(&self, segment: &RemoteSegment) -> bool {
         self.has_index && self.has_snapshot && self.chunk_bytes >= u64::from(segment.stored_bytes)
@@ -339,15 +347,20 @@ impl RemotePartition {
         let mut segments = BTreeMap::<_, SegmentObjects>::new();
         let mut note = |key: &str, size_bytes: u64| {
             let Some((folder, name)) = key.split_once('/') else { return };
-            let Some(objects) = SegmentId::parse(folder).map(|id| segments.entry(id).or_default()) else { return };
-            match name {
-                "index" => objects.has_index = true,
-                "snapshot" => objects.has_snapshot = true,
-                _ => objects.chunk_bytes += size_bytes,
+            if let Some(id) = SegmentId::parse(folder) {
+                segments.entry(id).or_default().add(name, size_bytes);
             }
         };
         self.store.bucket.walk(&self.folder, &mut note).await?;
         Ok(segments)
+    }
+
+    /// Lists the objects of one segment.
+    pub(crate) async fn objects_of(&self, segment: SegmentId) -> Result<SegmentObjects, TieringError> {
+        let mut objects = SegmentObjects::default();
+        let mut note = |name: &str, size_bytes: u64| objects.add(name, size_bytes);
+        self.store.bucket.walk(&self.segment_folder(segment), &mut note).await?;
+        Ok(objects)
     }
 
     /// Lists the segments that have a folder, whether or not the manifest has them.

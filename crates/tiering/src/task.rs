@@ -1,9 +1,12 @@
 //! The task of a tiered or compacted replica. Each round does what its role asks for, one step after the other.
 
 mod backing_up;
+mod claim_check;
 mod first_snapshot;
 mod garbage;
 mod leading;
+mod listing;
+mod local_retention;
 mod progress;
 mod restoring;
 mod scheduling;
@@ -19,7 +22,7 @@ use dohle_replication::{Partition, PartitionError, Removal};
 use dohle_seams::{Backoff, OffloadExt, jitter};
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::garbage::CopyCheck;
+pub(crate) use self::claim_check::check_claim;
 use self::leading::Leadership;
 pub(crate) use self::progress::Progress;
 use self::restoring::Wait;
@@ -65,7 +68,10 @@ impl ReplicaTask {
             // A round or two may fail around each change of the leader.
             if let (Err(error), 2..) = (&result, failures) {
                 let message = match self.partition.restoring_epoch() {
-                    Some(_) => "the partition is offline until its leader has read the bucket; retrying",
+                    Some(_) => {
+                        "the partition is offline until its leader has read the bucket, or \
+                         remote.log.election.wait.ms has passed; retrying"
+                    }
                     None => "cannot upload or delete segments; retrying",
                 };
                 self.replica.warn(error, message);
@@ -219,42 +225,5 @@ impl ReplicaTask {
         self.replica.progress.lock().remote = Some(manifest.summary());
         drop((manifest, permit));
         self.follow_remote_start(start, epoch).await
-    }
-
-    /// The offset below which local retention wants to delete segments, if there are any.
-    async fn locally_expired_end(&self) -> Result<Option<Offset>, TieringError> {
-        let reader = self.partition.reader();
-        let now_ms = self.now_ms();
-        if !wants_uploads(&self.partition.config()) || reader.first_base_offset() == reader.log_end_offset() {
-            return Ok(None);
-        }
-        let find = move |it: &Partition| it.change_log(|log| log.locally_expired_end(it.high_watermark(), now_ms));
-        Ok(Some(self.on_disk(find).await?).filter(|end| *end > reader.first_base_offset()))
-    }
-
-    /// Applies the local retention of a follower. It asks the bucket rather than its leader, which may have been given
-    /// another one.
-    async fn follow(&self) -> Result<(), TieringError> {
-        if self.replica.services.only_reads() {
-            return Ok(());
-        }
-        let Some(expired_end) = self.locally_expired_end().await? else { return Ok(()) };
-        let remote = self.replica.remote()?;
-        // While the token is foreign, so may be the records that the manifest lists.
-        remote.store.writable().await?;
-        if remote.store.is_freshly_claimed() {
-            return Ok(());
-        }
-        let expired_end = self.limit_to_complete_copies(expired_end).await?;
-        let permit = self.replica.services.manifests.acquire().await;
-        let (manifest, version) =
-            remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
-        let cached = self.replica.publish(manifest, version);
-        drop(permit);
-        self.remove_records(move |partition| {
-            let uploaded_end = cached.manifest.uploaded_end(&LocalLog::of(partition.reader()));
-            Some(Removal::Upload { end: uploaded_end.min(expired_end).min(partition.high_watermark()) })
-        })
-        .await
     }
 }

@@ -22,8 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::TieringError;
 use crate::removal::BucketRemoval;
-use crate::services::Services;
+use crate::services::{Services, TieredReplica};
 use crate::store::Store;
+use crate::task::check_claim;
 
 /// Has the generation of its writer and the token, as text. After a claim, the time of that follows.
 const TOKEN: &str = "token";
@@ -195,14 +196,23 @@ impl Services {
     }
 
     /// Returns why the token keeps this cluster from writing, if it does, and ends that unless `only_validates`.
-    pub(crate) async fn claim_bucket(&self, only_validates: bool) -> Result<Option<TieringError>, TieringError> {
+    pub(crate) async fn claim_bucket(
+        &self,
+        replicas: &[Arc<TieredReplica>],
+        only_validates: bool,
+    ) -> Result<Option<TieringError>, TieringError> {
         let store = self.store.get().ok_or(TieringError::NotReady)?;
         let known = store.tokens.as_ref().ok_or(TieringError::ReadOnly)?;
         let stored = store.read_token(known).await?;
+        let is_foreign = matches!(stored.objection, Some(TieringError::ForeignToken(_)));
+        // No rebuild of the quorum helps a cluster that was taken over.
+        if is_foreign && !store.is_taken_over() {
+            check_claim(self, replicas).await?;
+        }
         if stored.objection.is_none() || only_validates {
             return Ok(stored.objection);
         }
-        if matches!(stored.objection, Some(TieringError::ForeignToken(_))) {
+        if is_foreign {
             self.distrust_uploads(store, &stored).await?;
         }
         // Another broker may complete the renewal first.

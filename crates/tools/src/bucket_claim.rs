@@ -36,13 +36,13 @@ async fn claim(options: &ClaimBucketOptions, input: &mut dyn BufRead, out: &mut 
         writeln!(out, "This cluster knows the token of its bucket, so nothing was changed.")?;
         return Ok(ExitCode::SUCCESS);
     };
+    admin.check_bucket_claim().await?;
     writeln!(out, "This cluster does not write to its bucket: {problem}.")?;
     writeln!(out, "After the claim, it does, and any other cluster that uses the same folder no longer can.")?;
     writeln!(
         out,
-        "Its leaders will set aside the remote records that they lack, and apply their retention to the others."
+        "Its leaders will set aside remote records that differ from their own, and apply their retention to the rest."
     )?;
-    writeln!(out, "If this cluster has come back from older disks, rebuild its quorum first to keep those records.")?;
     writeln!(out, "If another cluster has written there, they will also upload their local records again.")?;
     writeln!(out, "If this cluster is a copy for a test, do not go on: give it a copy of the bucket instead.")?;
     if options.dry_run {

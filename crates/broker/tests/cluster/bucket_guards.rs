@@ -7,7 +7,7 @@ use dohle_bucket::simulated::SimulatedBucket;
 use dohle_metadata::BucketClaim;
 use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
 use dohle_model::{PartitionIndex, TopicId};
-use dohle_seams::Disk;
+use dohle_protocol::messages::ClaimBucketRequest;
 use dohle_seams::simulated::SeededRandomness;
 use dohle_tiering::{Manifest, RebuiltManifest, Store};
 use tokio::time::sleep;
@@ -39,6 +39,67 @@ async fn create(site: &Site<'_>) {
 
 async fn wait_for_upload(site: &Site<'_>, end: i64) {
     wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |uploaded| *uploaded == end).await;
+}
+
+/// Waits until the bucket has a token that no present copy of the disks knows. A copy may know the next one.
+async fn wait_for_renewals(site: &Site<'_>) {
+    let bucket = &site.objects().bucket;
+    let token = || bucket.keys().iter().find(|key| key.ends_with("/token")).and_then(|key| bucket.content(key));
+    for _ in 0..2 {
+        let known = token();
+        wait_for(async || token(), |token| *token != known).await;
+    }
+}
+
+async fn wait_for_problem(site: &Site<'_>, node: u8, words: &str) {
+    let problem = async || site.bucket_status(node, None).await.entries.into_iter().find_map(|entry| entry.problem);
+    wait_for(problem, |it| it.as_ref().is_some_and(|it| it.contains(words))).await;
+}
+
+/// The only node gets four records, lives on, and then starts from a copy of its disk that has only these. It is the
+/// same whether a copy has run meanwhile and the original returns.
+async fn return_to_older_disk(site: &Site<'_>, meanwhile: impl AsyncFnOnce()) {
+    site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+    create(site).await;
+    site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+    site.write(PARTITION, &VALUES[..4]).await;
+    wait_for_local_start(site, 1, 3).await;
+    site.stop(1).await;
+    let older = site.world().disk(1).snapshot();
+    site.start(1).await;
+    meanwhile().await;
+    wait_for_renewals(site).await;
+    site.kill(1);
+    site.world().swap_disk(1, older);
+    site.start(1).await;
+}
+
+/// Gives the manifest a leader epoch that an older disk does not reach by one start.
+async fn raise_leader_epoch(site: &Site<'_>) {
+    for _ in 0..2 {
+        let before = site.manifest(PARTITION).await.leader_epoch;
+        site.stop(1).await;
+        site.start(1).await;
+        wait_for(async || site.manifest(PARTITION).await.leader_epoch, |epoch| *epoch > before).await;
+    }
+}
+
+async fn assert_claim_is_refused(site: &Site<'_>) {
+    let claim = async || site.call_any(0, &ClaimBucketRequest { validate_only: false }).await;
+    wait_for(claim, |response| {
+        assert_ne!(response.error_code, 0, "the claim has succeeded");
+        response.error_message.as_ref().is_some_and(|it| it.contains("later records that the bucket has for archive-0"))
+    })
+    .await;
+}
+
+/// Stops the only node for this time, and rebuilds its quorum.
+async fn rebuild(site: &Site<'_>, pause: Duration) {
+    site.kill(1);
+    write_back(site.world().disk(1));
+    sleep(pause).await;
+    rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
+    site.start(1).await;
 }
 
 fn chunk_count(site: &Site<'_>) -> usize {
@@ -122,7 +183,7 @@ fn empty_replica_takes_no_partition_for_empty_in_a_bucket_without_the_token() {
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
-        sleep(2 * ROUNDS).await;
+        wait_for_renewals(site).await;
         site.world().set_bucket(3, &SimulatedBucket::new(2));
         site.replace_disks(PARTITION, &[3, 2]).await;
         assert_offline(site).await;
@@ -135,8 +196,8 @@ fn empty_replica_takes_no_partition_for_empty_in_a_bucket_without_the_token() {
 }
 
 #[test]
-fn sole_replica_needs_no_bucket_for_its_local_records_after_a_power_cut() {
-    simulate_with_bucket(1, ONE, async |site| {
+fn sole_replica_with_a_waiver_needs_no_bucket_for_its_local_records_after_a_power_cut() {
+    simulate_with_bucket(1, Layout { properties: "remote.log.election.wait.ms=0\n", ..ONE }, async |site| {
         create(site).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_local_start(site, 1, 9).await;
@@ -171,7 +232,7 @@ fn sole_replica_gets_uploaded_records_back_that_it_lacks_after_a_crash() {
 }
 
 #[test]
-fn sole_replica_from_an_older_copy_of_its_disk_continues_after_the_bucket() {
+fn sole_replica_from_an_older_copy_of_its_disk_waits_for_the_bucket_and_continues_after_it() {
     // The later records are in a tail, or also in segments.
     for count in [5, 10] {
         simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=1000\n", ..LAYOUT }, async |site| {
@@ -179,14 +240,17 @@ fn sole_replica_from_an_older_copy_of_its_disk_continues_after_the_bucket() {
             create(site).await;
             site.place(PARTITION, &[2]).await;
             site.write(PARTITION, &VALUES[..4]).await;
-            sleep(2 * ROUNDS).await;
+            site.wait_until_uploaded(PARTITION).await;
             write_back(site.world().disk(2));
             let older = site.world().disk(2).snapshot();
             site.write(PARTITION, &VALUES[4..count]).await;
             site.wait_until_uploaded(PARTITION).await;
             site.kill(2);
             site.world().swap_disk(2, older);
+            site.objects().bucket.set_outage(true);
             site.start(2).await;
+            assert_offline(site).await;
+            site.objects().bucket.set_outage(false);
             site.write(PARTITION, &["k"]).await;
             assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..count], &["k"]].concat());
         });
@@ -194,26 +258,64 @@ fn sole_replica_from_an_older_copy_of_its_disk_continues_after_the_bucket() {
 }
 
 #[test]
-fn older_disks_keep_the_later_remote_records_if_the_rebuild_precedes_the_claim() {
+fn only_node_from_an_older_snapshot_continues_after_the_bucket_although_the_token_is_unknown() {
     simulate_with_bucket(1, ONE, async |site| {
         site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        write_back(site.world().disk(1));
+        let older = site.world().disk(1).snapshot();
+        site.write(PARTITION, &VALUES[4..]).await;
+        wait_for_upload(site, 9).await;
+        wait_for_renewals(site).await;
+        site.kill(1);
+
+        site.world().swap_disk(1, older);
+        site.start(1).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..9]);
+    });
+}
+
+#[test]
+fn older_disks_cannot_claim_the_bucket_until_a_rebuild_has_continued_after_its_records() {
+    // The later records are in a tail, or also in segments.
+    for count in [5, 10] {
+        simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=4000\n", ..ONE }, async |site| {
+            return_to_older_disk(site, async || {
+                raise_leader_epoch(site).await;
+                site.write(PARTITION, &VALUES[4..count]).await;
+                site.wait_until_uploaded(PARTITION).await;
+            })
+            .await;
+            assert_claim_is_refused(site).await;
+
+            rebuild(site, Duration::ZERO).await;
+            assert!(site.claim_bucket().await);
+            site.write(PARTITION, &["k"; 4]).await;
+            site.wait_until_uploaded(PARTITION).await;
+            assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..count], &["k"; 4]].concat());
+        });
+    }
+}
+
+#[test]
+fn disks_from_before_the_level_of_the_guards_continue_after_the_tails() {
+    simulate_with_bucket(1, Layout { properties: "remote.log.copy.max.age.ms=4000\n", ..ONE }, async |site| {
         create(site).await;
         site.write(PARTITION, &VALUES[..4]).await;
         site.stop(1).await;
         let older = site.world().disk(1).snapshot();
         site.start(1).await;
-        site.write(PARTITION, &VALUES[4..]).await;
-        wait_for_upload(site, 9).await;
-        sleep(2 * ROUNDS).await;
+        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
+        site.wait_until_uploaded(PARTITION).await;
+        site.write(PARTITION, &VALUES[4..5]).await;
+        site.wait_until_uploaded(PARTITION).await;
         site.kill(1);
 
         site.world().swap_disk(1, older);
         rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
         site.start(1).await;
-        site.write(PARTITION, &["k"; 4]).await;
-        assert!(site.claim_bucket().await);
-        wait_for_upload(site, 12).await;
-        assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..9], &["k"; 4]].concat());
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..5]);
     });
 }
 
@@ -270,27 +372,15 @@ fn old_disks_change_nothing_in_the_bucket_until_an_operator_claims_it() {
 #[test]
 fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
     simulate_with_bucket(1, ONE, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-        create(site).await;
-        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
-        site.write(PARTITION, &VALUES[..4]).await;
-        wait_for_upload(site, 3).await;
-        site.stop(1).await;
-        let original = site.world().disk(1).snapshot();
-        site.start(1).await;
-        site.write(PARTITION, &["x"; 6]).await;
-        wait_for_upload(site, 9).await;
-        sleep(2 * ROUNDS).await;
-        site.kill(1);
-
-        site.world().swap_disk(1, original);
-        site.start(1).await;
+        return_to_older_disk(site, async || {
+            site.write(PARTITION, &["x"; 6]).await;
+            wait_for_upload(site, 9).await;
+        })
+        .await;
         site.write(PARTITION, &VALUES[4..]).await;
-        let first_segment = "/data/archive-0/00000000000000000003.log".as_ref();
-        assert!(site.world().disk(1).facts(first_segment).unwrap().is_some());
+        assert_eq!(site.first_segment(1, PARTITION), 3);
         assert!(site.claim_bucket().await);
-        sleep(2 * ROUNDS).await;
-        wait_for(async || site.world().disk(1).facts(first_segment).unwrap(), Option::is_none).await;
+        wait_for_local_start(site, 1, 9).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES);
         assert!(!site.manifest(PARTITION).await.set_aside.is_empty());
     });
@@ -299,65 +389,35 @@ fn claim_replaces_what_a_copy_has_uploaded_in_the_same_epoch() {
 #[test]
 fn claim_keeps_the_local_records_whose_offsets_a_copy_has_deleted() {
     simulate_with_bucket(1, ONE, async |site| {
-        site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-        create(site).await;
-        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
-        site.write(PARTITION, &VALUES[..4]).await;
-        wait_for_local_start(site, 1, 3).await;
-        site.stop(1).await;
-        let original = site.world().disk(1).snapshot();
-        site.start(1).await;
-        site.write(PARTITION, &["x"; 6]).await;
-        site.delete_records(PARTITION, 8).await.unwrap();
-        wait_for(async || site.manifest(PARTITION).await.offsets.start.0, |start| *start == 8).await;
-        sleep(2 * ROUNDS).await;
-        site.kill(1);
-
-        site.world().swap_disk(1, original);
-        site.start(1).await;
+        return_to_older_disk(site, async || {
+            site.write(PARTITION, &["x"; 6]).await;
+            site.delete_records(PARTITION, 8).await.unwrap();
+            wait_for(async || site.manifest(PARTITION).await.offsets.start.0, |start| *start == 8).await;
+        })
+        .await;
         site.write(PARTITION, &VALUES[4..]).await;
         assert!(site.claim_bucket().await);
-        sleep(2 * ROUNDS).await;
         wait_for_local_start(site, 1, 9).await;
         assert_eq!(site.read(PARTITION).await.values(), VALUES[3..]);
     });
 }
 
 #[test]
-fn rebuild_after_a_claim_adopts_neither_the_records_nor_the_deletions_of_a_copy() {
-    for start in [0, 8] {
-        simulate_with_bucket(1, ONE, async |site| {
-            site.set_feature(DOHLE_VERSION, BUCKET_GUARDS_FROM).await;
-            create(site).await;
-            site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
-            site.write(PARTITION, &VALUES[..4]).await;
-            wait_for_local_start(site, 1, 3).await;
-            site.stop(1).await;
-            let original = site.world().disk(1).snapshot();
-            // The copy gets later leader epochs than the original.
-            for _ in 0..3 {
-                site.start(1).await;
-                site.write(PARTITION, &["x"; 2]).await;
-                site.delete_records(PARTITION, start.min(site.read(PARTITION).await.end)).await.unwrap();
-                sleep(2 * ROUNDS).await;
-                site.stop(1).await;
-            }
-            assert_eq!(site.objects().manifest(site.objects().exempt.get().unwrap(), 0).offsets.start.0, start);
-
-            site.world().swap_disk(1, original);
-            site.start(1).await;
-            assert!(site.claim_bucket().await);
-            let problem = async || site.bucket_status(1, None).await.entries.remove(0).problem;
-            wait_for(problem, |it| it.as_ref().is_some_and(|it| it.contains("later leader epoch"))).await;
-            site.kill(1);
-            write_back(site.world().disk(1));
-            sleep(6 * ROUNDS).await;
-            rebuild_quorum(&site.world(), &[1], &[1], &[], &SeededRandomness::new(1));
-            site.start(1).await;
-            wait_for(async || site.manifest(PARTITION).await.offsets.end.0, |end| *end <= 4).await;
-            assert_eq!(site.read(PARTITION).await.values(), VALUES[if start == 0 { 0 } else { 3 }..4]);
-        });
-    }
+fn rebuild_long_after_a_claim_does_not_adopt_the_deletions_of_a_copy() {
+    simulate_with_bucket(1, ONE, async |site| {
+        return_to_older_disk(site, async || {
+            raise_leader_epoch(site).await;
+            site.delete_records(PARTITION, 4).await.unwrap();
+            wait_for(async || site.manifest(PARTITION).await.offsets.start.0, |start| *start == 4).await;
+        })
+        .await;
+        assert!(site.claim_bucket().await);
+        wait_for_problem(site, 1, "later leader epoch").await;
+        // That is longer than a running cluster distrusts the bucket.
+        rebuild(site, 6 * ROUNDS).await;
+        wait_for(async || site.manifest(PARTITION).await.offsets.start.0, |start| *start == 3).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[3..4]);
+    });
 }
 
 #[test]
@@ -369,10 +429,11 @@ fn running_cluster_keeps_its_records_beside_an_emptied_bucket_and_uploads_them_a
         site.create_topic(ARCHIVE, 1, &settings).await;
         site.write(PARTITION, &VALUES).await;
         wait_for_upload(site, 9).await;
-        sleep(2 * ROUNDS).await;
+        wait_for_renewals(site).await;
         let bucket = &site.objects().bucket;
         bucket.keys().iter().for_each(|key| drop(bucket.remove(key)));
-        sleep(4 * ROUNDS).await;
+        // The local retention time passes.
+        sleep(6 * ROUNDS).await;
         assert_eq!(site.first_segment(1, PARTITION), 0);
 
         assert!(site.claim_bucket().await);
@@ -448,33 +509,36 @@ fn vanished_object_is_reported_without_a_reader() {
 }
 
 #[test]
-fn local_retention_keeps_the_records_whose_objects_are_missing() {
-    simulate_with_bucket(1, LAYOUT, async |site| {
-        create(site).await;
-        site.write(PARTITION, &VALUES[..4]).await;
-        wait_for_local_start(site, 2, 3).await;
-        site.configure(ARCHIVE, &[("local.retention.bytes", "-2")]).await;
-        site.write(PARTITION, &VALUES[4..]).await;
-        wait_for_upload(site, 9).await;
-        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
-        let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments[2].id.to_string());
-        let key = bucket.keys().into_iter().find(|key| key.contains(&lost)).unwrap();
-        let object = bucket.remove(&key).unwrap();
-        // The leader learns of it by its first listing, and the follower after its start.
-        sleep(Duration::from_mins(2)).await;
-        wait_for(async || site.bucket_status(2, None).await.entries.remove(0).problem, Option::is_some).await;
-        site.stop(3).await;
-        site.start(3).await;
-        site.configure(ARCHIVE, &[("local.retention.bytes", "1")]).await;
-        sleep(3 * ROUNDS).await;
-        assert_eq!([2, 3].map(|node| site.first_segment(node, PARTITION)), [6, 6]);
-        assert_eq!(site.read(PARTITION).await.values(), VALUES);
+fn local_retention_of_each_running_replica_keeps_the_records_whose_objects_are_missing() {
+    // One segment is listed by itself, and two with the whole folder.
+    for count in [7, 10] {
+        simulate_with_bucket(1, LAYOUT, async |site| {
+            create(site).await;
+            site.write(PARTITION, &VALUES[..4]).await;
+            for node in [2, 3] {
+                wait_for_local_start(site, node, 3).await;
+            }
+            site.configure(ARCHIVE, &[("local.retention.bytes", "-2")]).await;
+            site.write(PARTITION, &VALUES[4..count]).await;
+            let end = i64::try_from(count).unwrap() - 1;
+            wait_for_upload(site, end).await;
+            site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+            let (bucket, lost) = (&site.objects().bucket, site.manifest(PARTITION).await.segments.pop().unwrap());
+            let key = bucket.keys().into_iter().find(|key| key.contains(&lost.id.to_string())).unwrap();
+            let object = bucket.remove(&key).unwrap();
+            site.configure(ARCHIVE, &[("local.retention.bytes", "1")]).await;
+            for node in [2, 3] {
+                wait_for_problem(site, node, "lacks objects").await;
+                wait_for_local_start(site, node, lost.offsets.start.0).await;
+            }
+            assert_eq!(site.read(PARTITION).await.values(), VALUES[..count]);
 
-        bucket.insert(&key, object);
-        site.stop(3).await;
-        site.start(3).await;
-        wait_for_local_start(site, 3, 9).await;
-    });
+            bucket.insert(&key, object);
+            for node in [2, 3] {
+                wait_for_local_start(site, node, end).await;
+            }
+        });
+    }
 }
 
 #[test]

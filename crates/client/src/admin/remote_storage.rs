@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_remote_storage_response::RemoteEntry;
 use dohle_protocol::messages::{ClaimBucketRequest, DescribeRemoteStorageRequest, DescribeRemoteStorageResponse};
 
@@ -265,7 +266,8 @@ impl TieringFinding {
             }
             Self::BucketUnusable(..) => {
                 "Tiered topics keep their new records on the disks, and old records may be unreadable. Remove the \
-                 cause before the disks are full."
+                 cause before the disks are full. A partition whose replicas have all crashed is offline until it can \
+                 read the bucket, or remote.log.election.wait.ms has passed."
             }
             Self::TopicsFailing(..) => {
                 "`dohle status tiering TOPIC` names the partitions. Check the permissions on the bucket, and put \
@@ -334,6 +336,18 @@ impl Admin {
         let response = cluster.call(Route::Any, &ClaimBucketRequest { validate_only: only_validates }).await?;
         ClientError::check(response.error_code, response.error_message.as_deref())?;
         Ok(response.problem)
+    }
+
+    /// Fails if a claim of the bucket would hide records. Each broker knows that only for the partitions that it leads.
+    pub async fn check_bucket_claim(&self) -> Result<(), ClientError> {
+        let request = ClaimBucketRequest { validate_only: true };
+        // `ask_all_brokers` would drop the messages of the errors.
+        let (responses, unanswered) = self.ask_all_brokers("claimBucket", &request, |_| ErrorCode::None.code()).await?;
+        // That is the answer of a broker without a bucket.
+        for (_, response) in responses.iter().filter(|(_, it)| it.error_code != ErrorCode::InvalidRequest.code()) {
+            ClientError::check(response.error_code, response.error_message.as_deref())?;
+        }
+        unanswered.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// The sums of one broker, which are empty if it lacks the API.

@@ -9,7 +9,7 @@ use dohle_config::TopicConfig;
 use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
-use dohle_model::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
 use dohle_seams::{Fault, OffloadExt};
 
 use crate::directories::current_directory::ChosenDirectory;
@@ -35,8 +35,6 @@ pub(crate) struct Placement {
     pub(crate) leader_retains_deletes: bool,
     /// The rebuilt founding, while the partition awaits its first election in it.
     pub(crate) awaited_founding: Option<Founding>,
-    /// The leader epoch with which the partitions of a rebuilt quorum began.
-    pub(crate) rebuilt_epoch: Option<LeaderEpoch>,
     /// These two change only together with the leader epoch.
     pub(crate) source: RecordSource,
     pub(crate) mirror: Option<Box<MirrorLeadership>>,

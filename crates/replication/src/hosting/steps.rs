@@ -94,8 +94,7 @@ impl ReplicaManager {
                     now: Instant::now(),
                 });
                 (state.source, state.mirror) = (placement.source, placement.mirror.clone());
-                state.may_be_behind = partition.may_be_behind(image, placement.rebuilt_epoch);
-                state.may_be_older_copy = partition.may_be_older_copy(image);
+                state.may_be_behind = partition.may_be_behind(image);
                 partition.become_leader(state);
                 if placement.mirror.as_ref().is_some_and(|mirror| mirror.recovery.is_some()) {
                     // The entries of the former log must not vouch for the records that are copied next.

@@ -179,8 +179,6 @@ pub struct LeaderState {
     pub(crate) source: RecordSource,
     /// Whether an earlier leader may have committed, and uploaded, records that this one lacks.
     pub(crate) may_be_behind: bool,
-    /// Whether its disk may be an older copy, which looks like one after a crash.
-    pub(crate) may_be_older_copy: bool,
     /// `None` unless the topic is or was mirrored.
     pub(crate) mirror: Option<Box<MirrorLeadership>>,
 }
@@ -223,7 +221,6 @@ impl LeaderState {
             epoch_start: Offset(0),
             source: RecordSource::Producers,
             may_be_behind: false,
-            may_be_older_copy: false,
             mirror: None,
         }
     }

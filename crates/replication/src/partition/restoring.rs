@@ -23,38 +23,19 @@ pub enum RestoredStart {
 
 impl Partition {
     /// Whether this replica, which `image` makes the leader, may lack records that were committed.
-    pub(crate) fn may_be_behind(&self, image: &PartitionImage, rebuilt_epoch: Option<LeaderEpoch>) -> bool {
-        let reader = self.reader();
-        // Each crash of a sole replica is followed by an unclean election, but it has synced all that it has uploaded.
-        let may_lack_records = image.replicas.len() > 1 || reader.latest_epoch() < rebuilt_epoch;
+    pub(crate) fn may_be_behind(&self, image: &PartitionImage) -> bool {
+        let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
+        // That includes each crash of a sole replica, whose disk looks the same as an older snapshot of it.
         let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
-        ((is_unclean && may_lack_records) || self.has_lost_end()) && !self.goes_on_leading(image)
-    }
-
-    /// Whether this replica, which `image` makes the leader, may have come back from a snapshot of its disk.
-    pub(crate) fn may_be_older_copy(&self, image: &PartitionImage) -> bool {
-        image.leader_recovery_state == LeaderRecoveryState::Recovering && !self.goes_on_leading(image)
-    }
-
-    fn goes_on_leading(&self, image: &PartitionImage) -> bool {
-        self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1))
+        (is_unclean || self.has_lost_end()) && !goes_on_leading
     }
 
     /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
     /// empty or old log would cut off the later remote records.
     pub(crate) fn must_restore(&self, state: &LeaderState) -> bool {
+        let may_be_behind = state.may_be_behind || self.reader().is_half_restored() || self.reader().is_unconfirmed();
         let uses_bucket = self.config().remote_storage_enable || self.may_have_backup();
-        (self.may_lack_records(state) || state.may_be_older_copy) && uses_bucket && state.leader_epoch().0 > 0
-    }
-
-    fn may_lack_records(&self, state: &LeaderState) -> bool {
-        state.may_be_behind || self.reader().is_half_restored() || self.reader().is_unconfirmed()
-    }
-
-    /// Whether it waits only because its disk may be an older copy. Most likely, it has merely crashed.
-    #[must_use]
-    pub fn only_checks_bucket(&self) -> bool {
-        matches!(&*self.role.read(), Role::Restoring(state) if !self.may_lack_records(state))
+        may_be_behind && uses_bucket && state.leader_epoch().0 > 0
     }
 
     /// The epoch in which it leads after [`Self::finish_restoring`], if it waits for that.

@@ -1,22 +1,19 @@
 //! Compares a partition's folder with its manifest, and deletes the unlisted segments after their grace period.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::ops::Range;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use dohle_model::Offset;
 use dohle_seams::Backoff;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::leading::Leadership;
-use super::upload::CHUNK_BYTES;
+use super::listing::Listing;
 use super::{Backlog, ReplicaTask};
 use crate::error::TieringError;
 use crate::manifest::{Manifest, RemoteSegment, SegmentId, UnlistedSegment};
 use crate::removal::{BucketRemoval, ManifestChange};
-use crate::status::{RemoteCount, RemoteSummary};
-use crate::store::{RemotePartition, SegmentObjects};
+use crate::status::RemoteCount;
 
 /// By this time after a failure or a change of the leader, the last write that was given up has arrived.
 const SWEEP_DELAY: Duration = Duration::from_mins(2);
@@ -24,9 +21,6 @@ const SWEEP_DELAY: Duration = Duration::from_mins(2);
 const SWEEP_INTERVAL: Duration = Duration::from_hours(24);
 /// The same while segments are missing, which an operator may put back.
 const MISSING_INTERVAL: Duration = Duration::from_mins(15);
-/// Of a partition with more objects, only the folders are listed. Its uploads wait meanwhile, and stores list about
-/// 5,000 names a second.
-const LISTED_OBJECTS_MAX: u64 = 250_000;
 /// So many segments are deleted between two uploads.
 const DELETIONS_PER_ROUND: usize = 16;
 /// The pauses between the attempts to delete one segment. Stores do not tell a held object from other failures.
@@ -39,38 +33,6 @@ struct FailedDeletion {
     count: u32,
     retry_at: Instant,
     error: TieringError,
-}
-
-/// What a partition's folder has.
-struct Listing {
-    stored: BTreeSet<SegmentId>,
-    /// `None` if they are too many.
-    objects: Option<BTreeMap<SegmentId, SegmentObjects>>,
-}
-
-impl Listing {
-    async fn of(remote: &RemotePartition, summary: &RemoteSummary) -> Result<Self, TieringError> {
-        if 3 * summary.segment_count as u64 + summary.size_bytes / CHUNK_BYTES as u64 > LISTED_OBJECTS_MAX {
-            return Ok(Self { stored: remote.stored_segments().await?.into_iter().collect(), objects: None });
-        }
-        let objects = remote.segment_objects().await?;
-        Ok(Self { stored: objects.keys().copied().collect(), objects: Some(objects) })
-    }
-
-    fn is_complete(&self, segment: &RemoteSegment) -> bool {
-        match &self.objects {
-            Some(objects) => objects.get(&segment.id).is_some_and(|found| found.are_complete(segment)),
-            None => self.stored.contains(&segment.id),
-        }
-    }
-}
-
-/// Whether the bucket had the objects of a replica's local records.
-#[derive(Clone, Debug)]
-pub(crate) struct CopyCheck {
-    at: Instant,
-    /// The offsets of the first such segment that lacked any.
-    lacking: Option<Range<Offset>>,
 }
 
 /// The unlisted segments of a partition that may still have objects.
@@ -194,43 +156,6 @@ impl ReplicaTask {
         if errors.len() == DELETIONS_PER_ROUND { Err(errors.remove(0)) } else { Ok(()) }
     }
 
-    /// Lowers `end` so that local retention keeps the records whose objects are missing, even if the disk fills up.
-    /// Each process looks before its first deletion, because a restart must not cost the last copy.
-    pub(super) async fn limit_to_complete_copies(&self, end: Offset) -> Result<Offset, TieringError> {
-        let local_start = self.partition.reader().local_log_start_offset();
-        let is_valid = |check: &CopyCheck| {
-            check.lacking.as_ref().is_none_or(|it| it.end > local_start && check.at.elapsed() < MISSING_INTERVAL)
-        };
-        let known = self.replica.copy_check.lock().clone().filter(is_valid);
-        let check = match known {
-            Some(check) => check,
-            None => self.check_copies(local_start).await?,
-        };
-        Ok(check.lacking.map_or(end, |lacking| end.min(lacking.start)))
-    }
-
-    async fn check_copies(&self, local_start: Offset) -> Result<CopyCheck, TieringError> {
-        let (remote, services) = (self.replica.remote()?, &self.replica.services);
-        // The manifest comes first, or else it might list a later upload.
-        let permit = services.manifests.acquire().await;
-        let (manifest, _) = remote.manifest().await?.ok_or_else(|| TieringError::Missing(remote.manifest_key()))?;
-        let summary = manifest.summary();
-        let mut lacking: Vec<_> = manifest.segments.iter().filter(|it| it.offsets.end > local_start).cloned().collect();
-        drop((manifest, permit));
-        if !lacking.is_empty() {
-            let _permit = services.deletions.acquire().await;
-            let listing = Listing::of(&remote, &summary).await?;
-            lacking.retain(|segment| !listing.is_complete(segment));
-        }
-        if let Some(first) = lacking.first() {
-            let error = TieringError::SegmentsMissing { count: lacking.len(), first: remote.segment_folder(first.id) };
-            self.replica.warn(&error, "local retention stops before records that are missing from the bucket");
-        }
-        let check = CopyCheck { at: Instant::now(), lacking: lacking.first().map(|first| first.offsets.clone()) };
-        *self.replica.copy_check.lock() = Some(check.clone());
-        Ok(check)
-    }
-
     /// Finds the listed segments that lack objects, and those that this leader or an earlier one has left unlisted.
     /// Nobody can list the latter any more.
     async fn sweep(&self, leadership: &mut Leadership) -> Result<(), TieringError> {
@@ -266,9 +191,6 @@ impl ReplicaTask {
                 None if has_gap => MISSING_INTERVAL,
                 None => SWEEP_INTERVAL,
             };
-        if missing.is_some() {
-            *self.replica.copy_check.lock() = None;
-        }
         let before = std::mem::replace(&mut self.replica.progress.lock().missing, missing.clone());
         if let Some(error) = missing.filter(|_| before.is_none()) {
             let topic_partition = self.partition.topic_partition();

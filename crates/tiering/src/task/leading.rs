@@ -5,8 +5,8 @@
 
 use dohle_bucket::{BucketError, Version};
 use dohle_log::{LogCut, SegmentPart};
-use dohle_model::{LeaderEpoch, Offset};
-use dohle_replication::{Partition, Removal};
+use dohle_model::LeaderEpoch;
+use dohle_replication::Partition;
 
 use super::backing_up::NewBackup;
 use super::garbage::Garbage;
@@ -104,39 +104,20 @@ impl ReplicaTask {
         self.expire(leadership).await?;
 
         // None of these steps holds up the others if it fails.
-        let expired_end = match self.locally_expired_end().await {
-            Ok(Some(end)) => self.limit_to_complete_copies(end).await.map(Some),
-            other => other,
-        };
+        let expired_end = self.locally_expired_end().await;
         let uploaded = self.upload_next(leadership).await;
-        if let Ok(Some(expired_end)) = expired_end {
-            self.delete_uploaded(leadership, expired_end).await?;
-        }
+        let freed = match expired_end {
+            Ok(Some(end)) => self.delete_uploaded(leadership, end).await,
+            other => other.map(drop),
+        };
         let deleted = self.delete_garbage(leadership).await;
 
         if uploaded? == Backlog::More {
             return Ok(Backlog::More);
         }
         let backlog = deleted?;
-        expired_end?;
+        freed?;
         Ok(backlog)
-    }
-
-    /// Removes the local segments before `expired_end` that the manifest lists.
-    async fn delete_uploaded(&self, leadership: &Leadership, expired_end: Offset) -> Result<(), TieringError> {
-        // After a write has failed, nobody knows what the manifest lists.
-        let Some(claim) = &leadership.claim else { return Ok(()) };
-        // The next leader would set these uploads aside, too.
-        if self.replica.remote()?.store.is_freshly_claimed() {
-            return Ok(());
-        }
-        let end = claim.summary.offsets.end.min(expired_end);
-        let epoch = leadership.epoch;
-        self.remove_records(move |partition| {
-            let is_current = partition.leader_epoch() == Some(epoch);
-            is_current.then(|| Removal::Upload { end: end.min(partition.high_watermark()) })
-        })
-        .await
     }
 
     /// The log of this leadership. A follower may have truncated it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dohle_model::{LeaderEpoch, Offset};
 
+use super::local_retention::MissingCopy;
 use crate::error::TieringError;
 use crate::reader::KnownData;
 use crate::status::RemoteSummary;
@@ -33,6 +34,7 @@ pub(crate) struct Progress {
     /// What the last listing has missed, or why an object could not be deleted. Both outlast a round.
     pub(crate) missing: Option<TieringError>,
     pub(crate) deletion_problem: Option<TieringError>,
+    pub(super) missing_copy: Option<MissingCopy>,
     pub(crate) next_data: KnownData,
     /// Whether its next records are left to the broker's upload of tails.
     pub(crate) may_share: bool,
@@ -52,7 +54,8 @@ impl Progress {
 
     /// The gravest of the problems.
     pub(crate) fn first_problem(&self) -> Option<TieringError> {
-        [&self.missing, &self.problem, &self.deletion_problem].into_iter().flatten().next().cloned()
+        let missing = self.missing.as_ref().or(self.missing_copy.as_ref().map(|copy| &copy.error));
+        missing.or(self.problem.as_ref()).or(self.deletion_problem.as_ref()).cloned()
     }
 
     /// The offset after the records that are in listed segments or in tails.

@@ -3,12 +3,9 @@
 //! A tiered log continues after the remote segments, and a compacted one is replaced by its backup. Both then get the
 //! tails that follow.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dohle_bucket::BucketError;
 use dohle_log::LogState;
-use dohle_metadata::founding::Founding;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_replication::RestoredStart;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -26,56 +23,23 @@ use crate::tails::{LogEnd, Tail, batches_in, continuation};
 
 /// So many chunks of a backup are downloaded at a time.
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// How long a sole replica that has crashed looks for later records in the bucket.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The time in which a replica waits for the bucket before it leads.
 pub(super) struct Wait {
     epoch: LeaderEpoch,
     since: Instant,
-    /// Whether the operator's time limit has passed.
-    is_waived: bool,
-    /// Whether it has, and the log could lead without the bucket when this attempt began.
-    is_hurried: bool,
-    /// Whether the replica is known to need the bucket.
-    needs_bucket: bool,
     /// The first segment of the backup with whose beginning the log has been filled.
     backup: Option<SegmentId>,
-}
-
-impl Wait {
-    /// Even a limit of 0 leaves a working bucket the time to answer.
-    async fn limit<T>(&self, request: impl Future<Output = Result<T, TieringError>>) -> Result<T, TieringError> {
-        if !self.is_hurried {
-            return request.await;
-        }
-        let slow = || BucketError::Unavailable(format!("the bucket takes more than {RESTORING_PAUSE_MAX:?}")).into();
-        timeout(RESTORING_PAUSE_MAX, request).await.unwrap_or_else(|_| Err(slow()))
-    }
 }
 
 impl ReplicaTask {
     /// Makes one attempt, and begins to lead if that has succeeded or the operator's time limit has passed.
     pub(super) async fn restore(&self, epoch: LeaderEpoch, wait: &mut Option<Wait>) -> Result<(), TieringError> {
         wait.take_if(|wait| wait.epoch != epoch);
-        let wait = wait.get_or_insert(Wait {
-            epoch,
-            since: Instant::now(),
-            is_waived: false,
-            is_hurried: false,
-            needs_bucket: false,
-            backup: None,
-        });
-        wait.is_waived =
-            self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit);
-        wait.is_hurried = wait.is_waived && self.can_do_without_bucket();
+        let wait = wait.get_or_insert(Wait { epoch, since: Instant::now(), backup: None });
         let is_empty = self.is_empty();
         let own_end = self.log_end().offset;
-        let asks_bucket = self.asks_bucket(is_empty);
-        if asks_bucket && !wait.needs_bucket {
-            wait.needs_bucket = !self.partition.only_checks_bucket() || self.is_older_copy(epoch).await;
-        }
-        let filled = if asks_bucket && wait.needs_bucket { self.fill(wait).await } else { Ok(()) };
+        let filled = if self.asks_bucket(is_empty) { self.fill(wait).await } else { Ok(()) };
         let is_empty = is_empty || self.partition.reader().is_half_restored();
         match filled {
             Ok(()) if self.log_end().offset > own_end => self.warn_of_foreign_token(own_end).await,
@@ -85,7 +49,7 @@ impl ReplicaTask {
                 self.replica.warn(&error, "cannot continue after the remote records");
             }
             // The manifest of an empty log would turn the segments of a lost one into garbage.
-            Err(error) if wait.is_waived && !error.is_damage() && self.can_do_without_bucket() => tracing::warn!(
+            Err(error) if !error.is_damage() && self.may_give_up(wait) => tracing::warn!(
                 topic_partition = %self.partition.topic_partition(),
                 %error,
                 "leading without an answer from the bucket, as remote.log.election.wait.ms permits; any later remote \
@@ -96,43 +60,35 @@ impl ReplicaTask {
         self.on_disk(move |partition| partition.finish_restoring(epoch)).await
     }
 
-    /// Whether the bucket shows in time that the log lacks records. A mere crash must not make a sole replica depend
-    /// on the bucket.
-    async fn is_older_copy(&self, epoch: LeaderEpoch) -> bool {
-        let slow = || BucketError::Unavailable(format!("the bucket takes more than {CHECK_TIME_MAX:?}")).into();
-        let found = timeout(CHECK_TIME_MAX, self.finds_later_records(epoch)).await.unwrap_or_else(|_| Err(slow()));
-        found.unwrap_or_else(|error| {
-            let message = "leading without an answer from the bucket; if this disk is an older copy, the later remote \
-                           records will be set aside";
-            self.replica.warn(&error, message);
-            false
-        })
-    }
-
-    async fn finds_later_records(&self, epoch: LeaderEpoch) -> Result<bool, TieringError> {
-        let (remote, end) = (self.replica.remote()?, self.log_end());
-        let permit = self.replica.services.manifests.acquire().await;
-        let listed_end = remote.manifest().await?.map(|(manifest, _)| manifest.offsets.end);
-        drop(permit);
-        if listed_end <= Some(end.offset) && self.tails_after(end, epoch).await?.is_empty() {
-            return Ok(false);
-        }
-        // They may be the records of a copy of the cluster, about which an operator decides.
-        let is_foreign = matches!(remote.store.check_token().await, Ok(Some(TieringError::ForeignToken(_))));
-        Ok(!is_foreign && !remote.store.is_freshly_claimed())
-    }
-
     /// Whether the log has no records of its own.
     fn is_empty(&self) -> bool {
         self.partition.reader().is_unconfirmed() || self.partition.reader().is_half_restored()
     }
 
-    /// Whether an operator can let this log lead as it is. A half-filled one may have deleted keys, and an empty one
-    /// would hide all remote records. But an empty compacted log may merely have been restarted.
-    fn can_do_without_bucket(&self) -> bool {
+    /// Whether the operator's time limit has passed.
+    fn is_waived(&self, wait: &Wait) -> bool {
+        self.replica.services.config().election_wait.is_some_and(|limit| wait.since.elapsed() >= limit)
+    }
+
+    /// Whether it has, and this log can lead as it is. A half-filled one may have deleted keys, and an empty one would
+    /// hide all remote records. But an empty compacted log may merely have been restarted.
+    fn may_give_up(&self, wait: &Wait) -> bool {
         let reader = self.partition.reader();
         let expects_records = self.partition.config().remote_storage_enable || self.is_restored();
-        !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
+        self.is_waived(wait) && !(reader.is_half_restored() || (reader.is_unconfirmed() && expects_records))
+    }
+
+    /// Ends a slow request of a log that may give up. Even a limit of 0 leaves a working bucket the time to answer.
+    async fn limit<T>(
+        &self,
+        wait: &Wait,
+        request: impl Future<Output = Result<T, TieringError>>,
+    ) -> Result<T, TieringError> {
+        if !self.may_give_up(wait) {
+            return request.await;
+        }
+        let slow = || BucketError::Unavailable(format!("the bucket takes more than {RESTORING_PAUSE_MAX:?}")).into();
+        timeout(RESTORING_PAUSE_MAX, request).await.unwrap_or_else(|_| Err(slow()))
     }
 
     /// Older disks and a copy that has won look the same. Leaving the records out would lose them in the first case.
@@ -174,13 +130,13 @@ impl ReplicaTask {
             let permit = self.replica.services.manifests.acquire().await;
             Ok((self.read_manifest(wait.epoch).await?, permit))
         };
-        let (manifest, permit) = wait.limit(read).await?;
+        let (manifest, permit) = self.limit(wait, read).await?;
         // The topic may have become a tiered one after its leader has last written the manifest.
         if manifest.is_backup || !self.partition.config().remote_storage_enable {
             drop(permit);
             return self.replace_by_backup(wait, &manifest).await;
         }
-        let state = wait.limit(self.remote_state(&manifest)).await?;
+        let state = self.limit(wait, self.remote_state(&manifest)).await?;
         drop((manifest, permit));
         self.continue_after_segments(wait, state).await
     }
@@ -204,22 +160,7 @@ impl ReplicaTask {
         if manifest.leader_epoch > epoch {
             return Err(TieringError::LaterLeader(manifest.leader_epoch));
         }
-        Ok(if !self.is_empty() && self.may_be_foreign(&manifest).await? { Manifest::default() } else { manifest })
-    }
-
-    /// Whether an operator has claimed the bucket and then rebuilt the quorum, and no leader has written the manifest
-    /// since. That is the way to take over the later leader epochs of a copy.
-    async fn may_be_foreign(&self, manifest: &Manifest) -> Result<bool, TieringError> {
-        let image = self.replica.services.image.load_full();
-        let rebuild = image.founding().and_then(Founding::rebuild);
-        if rebuild.is_none_or(|rebuild| rebuild.leader_epoch <= manifest.leader_epoch) {
-            return Ok(false);
-        }
-        let remote = self.replica.remote()?;
-        match remote.store.writable().await {
-            Err(error @ TieringError::Bucket(_)) => Err(error),
-            _ => Ok(remote.store.is_freshly_claimed()),
-        }
+        Ok(manifest)
     }
 
     async fn continue_after_segments(&self, wait: &Wait, state: Option<LogState>) -> Result<(), TieringError> {
@@ -228,7 +169,7 @@ impl ReplicaTask {
         let state = state.filter(|state| state.offset >= own_end.offset);
         let end = state.as_ref().map_or(own_end, |state| LogEnd::of(state.offset, &state.epochs));
         // The segments count even if the tails cannot be read.
-        let tails = wait.limit(self.tails_after(end, wait.epoch)).await;
+        let tails = self.limit(wait, self.tails_after(end, wait.epoch)).await;
         let is_filled_anew = reader.is_unconfirmed() && tails.as_ref().is_ok_and(|tails| !tails.is_empty());
         if let Some(state) = state.filter(|state| state.offset > own_end.offset || is_filled_anew) {
             self.restart(wait.epoch, RestoredStart::AfterRemote(state)).await?;
@@ -261,8 +202,7 @@ impl ReplicaTask {
         }
         let topic_partition = self.partition.topic_partition();
         let first = manifest.segments.first().map(|segment| segment.id);
-        let end = self.log_end();
-        if end.offset < manifest.offsets.end && manifest.agrees_at(end.offset.plus(-1), end.epoch) {
+        if manifest.is_longer_backup(self.log_end()) {
             if first.is_none() || wait.backup != first {
                 let size_bytes = manifest.summary().size_bytes;
                 tracing::info!(%topic_partition, size_bytes, "downloading the backup of a compacted log");
@@ -271,7 +211,7 @@ impl ReplicaTask {
             }
             match self.append_backup(wait.epoch, manifest).await {
                 // Ending here brings back the keys that were deleted later, so only the operator may choose that.
-                Err(error) if error.is_damage() && wait.is_waived => tracing::error!(
+                Err(error) if error.is_damage() && self.is_waived(wait) => tracing::error!(
                     %topic_partition,
                     %error,
                     first_offset = self.log_end().offset.0,
@@ -280,7 +220,7 @@ impl ReplicaTask {
                 appended => appended?,
             }
         }
-        let tails = wait.limit(self.tails_after(self.log_end(), wait.epoch)).await?;
+        let tails = self.limit(wait, self.tails_after(self.log_end(), wait.epoch)).await?;
         self.append_tails(wait.epoch, tails).await
     }
 
@@ -316,12 +256,8 @@ impl ReplicaTask {
     }
 
     async fn tails_after(&self, end: LogEnd, epoch: LeaderEpoch) -> Result<Vec<Tail>, TieringError> {
-        let services = &self.replica.services;
-        if !services.guards_bucket() && !self.is_restored() {
-            return Ok(Vec::new());
-        }
-        let mut tails = services.tail_requests.gather(self.replica.key, end.offset).await?;
-        // The metadata may be older than the bucket.
+        let mut tails = self.replica.services.tail_requests.gather(self.replica.key, end.offset).await?;
+        // The metadata may be older than the bucket, and even than the level that tails need.
         tails.retain(|tail| tail.leader_epoch < epoch);
         Ok(continuation(&tails, end).into_iter().cloned().collect())
     }
@@ -340,7 +276,7 @@ impl ReplicaTask {
         Ok(())
     }
 
-    fn log_end(&self) -> LogEnd {
+    pub(super) fn log_end(&self) -> LogEnd {
         let reader = self.partition.reader();
         let offset = reader.log_end_offset();
         let has_records = reader.log_start_offset() < offset;

@@ -54,8 +54,8 @@ impl ReplicaTask {
         .await
     }
 
-    /// Syncs records before their upload. A sole replica then has all remote records after a power cut, and need not
-    /// ask the bucket unless it notices that it has lost some.
+    /// Syncs records before their upload. A sole replica then has all remote records after a power cut, and loses none
+    /// if an operator lets it lead without the bucket.
     async fn sync(&self) -> Result<(), TieringError> {
         let flushed = self.on_disk(|partition| Ok(partition.flush_log())).await?;
         flushed.map_err(|error| TieringError::Local(error.to_string()))?;
