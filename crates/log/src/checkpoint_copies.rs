@@ -1,7 +1,8 @@
-//! Copies of the two checkpoints that an Apache Kafka empties when it ends before it has loaded the logs.
+//! Copies of the checkpoints on which the removal of records depends. No checksum covers those files.
 //!
-//! Kafka does that whenever it is started under Dohle's controllers. It cannot be locked out of a broker's directories,
-//! because the controllers may return to Kafka while the broker is down.
+//! An Apache Kafka also empties two of them when it ends before it has loaded the logs, as it does whenever it is
+//! started under Dohle's controllers. It cannot be locked out of a broker's directories, because the controllers may
+//! return to Kafka while the broker is down.
 //!
 //! A copy is outdated once Kafka or an earlier release has used the logs, and could then hide the records of a newer
 //! topic with the same name. So the copies count only while the high watermarks have an entry that [`mark`]s them. Both
@@ -26,31 +27,37 @@ pub(crate) fn copy_of(checkpoint: &Path) -> PathBuf {
     checkpoint.with_extension("copy")
 }
 
-/// Lowers each log start offset from `checkpoint` to that in its copy. The files have no checksum, and an entry that
-/// damage has raised would remove records from all replicas. The copy is written first, so it is never the older one.
+/// Lowers each offset from `checkpoint` to that in its copy. A log start offset that damage has raised would remove
+/// records from all replicas. A raised end of a compaction would let tombstones expire before the values that they
+/// delete. The copy is written first, so it is never the older one.
 ///
 /// # Errors
 /// Returns the disk's error.
-pub(crate) fn lower_to_copy(disk: &dyn Disk, checkpoint: &Path, starts: &mut Offsets) -> io::Result<()> {
+pub(crate) fn lower_to_copy(
+    disk: &dyn Disk,
+    checkpoint: &Path,
+    offsets: &mut Offsets,
+    consequence: &str,
+) -> io::Result<()> {
     let copy = copy_of(checkpoint);
-    if starts.is_empty() || disk.facts(&copy)?.is_none_or(|facts| facts.size_bytes == 0) {
+    if offsets.is_empty() || disk.facts(&copy)?.is_none_or(|facts| facts.size_bytes == 0) {
         return Ok(());
     }
     let copied = match read_offsets(disk, &copy, "none") {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
         other => other?,
     };
-    for (topic_partition, start) in starts {
+    for (topic_partition, offset) in offsets {
         let in_copy = copied.get(topic_partition).copied().unwrap_or(Offset(0));
-        if in_copy < *start {
+        if in_copy < *offset {
             tracing::warn!(
                 %topic_partition,
                 path = %checkpoint.display(),
-                checkpoint = start.0,
+                checkpoint = offset.0,
                 copy = in_copy.0,
-                "a log start offset differs from its copy; using the lower one, so deleted records may be readable again"
+                "an offset in a checkpoint differs from its copy; using the lower one, so {consequence}"
             );
-            *start = in_copy;
+            *offset = in_copy;
         }
     }
     Ok(())

@@ -169,6 +169,7 @@ impl PartitionLog {
                 .map(|_| now_ms.saturating_sub(self.producer_id_expiration_ms)),
             truncations: self.truncations,
             now_ms,
+            retention_start_ms: now_ms,
         }))
     }
 
@@ -277,6 +278,8 @@ pub struct Compaction {
     expired_early_after_ms: Option<i64>,
     truncations: u16,
     now_ms: i64,
+    /// When `delete.retention.ms` begins for the tombstones and markers that have no delete horizon yet.
+    retention_start_ms: i64,
 }
 
 /// A new segment that is not part of the log yet.
@@ -311,6 +314,11 @@ impl Compaction {
     /// Keeps the tombstones and markers from `offset` on, even if their time is up.
     pub fn retain_deletes_from(&mut self, offset: Offset) {
         self.expiry_end = self.expiry_end.min(offset);
+    }
+
+    /// Lets the retention of new tombstones and markers begin at `time_ms`, if that is later than now.
+    pub fn retain_new_deletes_since(&mut self, time_ms: i64) {
+        self.retention_start_ms = self.retention_start_ms.max(time_ms);
     }
 
     /// Reads the keys of the records that were not compacted yet, as many as fit in `memory`. Blocks.
@@ -472,7 +480,7 @@ impl Compaction {
     }
 
     fn delete_horizon_ms(&self) -> i64 {
-        self.now_ms.saturating_add(self.config.delete_retention_ms)
+        self.retention_start_ms.saturating_add(self.config.delete_retention_ms)
     }
 
     /// Whether the tombstones or the marker in a batch may be removed.

@@ -135,6 +135,7 @@ pub struct LogDirectory {
     path: PathBuf,
     meta: MetaProperties,
     clean_broker_epoch: Option<i64>,
+    last_used_ms: Option<i64>,
     recovery_points: Offsets,
     log_start_offsets: Offsets,
     high_watermarks: Offsets,
@@ -270,21 +271,24 @@ impl LogDirectory {
         };
         let [recovery_points, log_start_offsets] =
             files.map(|file| if copies == Copies::Needed { copy_of(&file) } else { file });
-        let mut starts = read_or_reset(&log_start_offsets, "deleted records may be readable again")?;
-        if copies == Copies::Marked {
-            checkpoint_copies::lower_to_copy(&*disk, &log_start_offsets, &mut starts).map_err(storage)?;
-        }
+        let read_lower = |file: &Path, consequence: &str| {
+            let mut offsets = read_or_reset(file, consequence)?;
+            if copies == Copies::Marked {
+                checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence).map_err(storage)?;
+            }
+            Ok::<_, LogDirectoryError>(offsets)
+        };
+        let modified_ms = |file: &PathBuf| Some(disk.facts(file).ok()??.modified_ms);
+        let last_used_ms = [mark, path.join(HIGH_WATERMARKS)].iter().filter_map(modified_ms).max();
         Ok(Self {
             path: path.to_owned(),
             meta,
             clean_broker_epoch,
+            last_used_ms,
             recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
-            log_start_offsets: starts,
+            log_start_offsets: read_lower(&log_start_offsets, "deleted records may be readable again")?,
             high_watermarks,
-            cleaned_ends: read_or_reset(
-                &path.join(CLEANED_ENDS),
-                "compacted logs are compacted from their start again",
-            )?,
+            cleaned_ends: read_lower(&path.join(CLEANED_ENDS), "compacted logs are compacted again")?,
             copies: Mutex::new(copies),
             check_progress: Mutex::new(CheckProgress::read(&*disk, path).map_err(storage)?),
             had_current_segments,
@@ -310,6 +314,12 @@ impl LogDirectory {
     #[must_use]
     pub fn was_cleanly_shut_down(&self) -> bool {
         self.clean_broker_epoch.is_some()
+    }
+
+    /// When an earlier process has shut down here, or else has last stored high watermarks, in milliseconds since 1970.
+    #[must_use]
+    pub fn last_used_ms(&self) -> Option<i64> {
+        self.last_used_ms
     }
 
     /// Whether the files `segment-checkpoint` of the logs were current when the directory was opened.
@@ -582,7 +592,7 @@ impl LogDirectory {
     /// # Errors
     /// Returns the disk's error.
     pub fn write_cleaned_ends(&self, offsets: &[(TopicPartition, Offset)]) -> io::Result<()> {
-        self.write(&self.path.join(CLEANED_ENDS), &lines(pairs(offsets)))
+        self.write_with_copy(CLEANED_ENDS, offsets)
     }
 
     /// Restores the checkpoints that an Apache Kafka has emptied, and makes the copies that the next restoration needs.
@@ -596,10 +606,14 @@ impl LogDirectory {
             return Ok(());
         }
         // After a crash between the two, the second is not restored. Missing recovery points only cost time.
-        let found = [(LOG_START_OFFSETS, &self.log_start_offsets), (RECOVERY_POINTS, &self.recovery_points)];
+        let found = [
+            (LOG_START_OFFSETS, &self.log_start_offsets),
+            (RECOVERY_POINTS, &self.recovery_points),
+            (CLEANED_ENDS, &self.cleaned_ends),
+        ];
         for (name, offsets) in found {
             let file = self.path.join(name);
-            if *copies == Copies::Needed {
+            if *copies == Copies::Needed && name != CLEANED_ENDS {
                 self.write(&file, &lines(offsets))?;
                 tracing::warn!(path = %file.display(), "restored a checkpoint that a start of Apache Kafka had emptied");
             } else if !read_offsets(&*self.disk, &copy_of(&file), "none").is_ok_and(|copied| copied == *offsets) {

@@ -185,6 +185,14 @@ fn log_start_offset_that_damage_has_raised_is_taken_from_the_copy() {
 }
 
 #[test]
+fn end_of_a_compaction_that_damage_has_raised_is_taken_from_the_copy() {
+    let (disk, orders) = (taken_over_from_kafka(), partition("orders", 0));
+    open(&disk).unwrap().write_cleaned_ends(&[(orders.clone(), Offset(20))]).unwrap();
+    disk.replace_file(&Path::new(ROOT).join("cleaner-offset-checkpoint"), b"0\n1\norders 0 60\n").unwrap();
+    assert_eq!(open(&disk).unwrap().cleaned_end(&orders), Offset(20));
+}
+
+#[test]
 fn only_damaged_high_watermarks_prevent_the_start() {
     let checkpoints =
         ["recovery-point-offset-checkpoint", "log-start-offset-checkpoint", "replication-offset-checkpoint"];

@@ -37,7 +37,8 @@ pub(crate) struct Clocks {
     /// Whether other brokers may answer than at the last comparison.
     is_outdated: AtomicBool,
     has_change: Notify,
-    first_at: OnceLock<Instant>,
+    /// The time of the first comparison: by this clock, or that of the broker's former run if that is later.
+    first: OnceLock<Reading>,
 }
 
 /// What a clock has shown at an instant, in milliseconds since 1970.
@@ -107,6 +108,17 @@ impl Clocks {
     pub(super) fn corrected(&self, now_ms: i64) -> i64 {
         let lag_ms = self.lag_of(now_ms).map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
         now_ms.saturating_add(lag_ms)
+    }
+
+    /// The latest time that may be right while this clock shows `now_ms`. Without a majority, nothing tells a clock
+    /// that is behind from one that has been ahead, or whose only neighbour is.
+    pub(super) fn latest_possible(&self, now_ms: i64) -> i64 {
+        if self.majority.load().is_some() {
+            return self.corrected(now_ms);
+        }
+        let others = self.last.lock().and_then(|last| last.others);
+        let times_ms = others.into_iter().chain(self.first.get().copied()).map(Reading::now_ms);
+        times_ms.filter(|time_ms| far_later(*time_ms, now_ms).is_some()).max().unwrap_or(now_ms)
     }
 }
 
@@ -185,9 +197,14 @@ impl ReplicaManager {
         let said = last.map_or(Verdict::Right, |last| last.verdict);
         *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict: said });
         // When a whole cluster starts, one broker is the first.
-        let has_waited = clocks.first_at.get_or_init(Instant::now).elapsed() >= COMPARISON_CHECK;
+        let has_waited = clocks.first.get_or_init(|| self.first_reading()).at.elapsed() >= COMPARISON_CHECK;
         let verdict = self.report_clock(said, awaits_others && has_waited);
         *clocks.last.lock() = Some(Comparison { own, others, awaits_others, verdict });
+    }
+
+    fn first_reading(&self) -> Reading {
+        let used_ms = self.directories().iter().filter_map(|directory| directory.log_directory().last_used_ms());
+        Reading::of(used_ms.fold(self.environment().clock.now_ms(), i64::max))
     }
 
     /// Compares the clocks in the background, because a broker has come or gone.

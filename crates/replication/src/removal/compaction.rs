@@ -369,8 +369,8 @@ impl Partition {
         if !trusts_time && self.config().min_compaction_lag_ms > 0 {
             return Ok(None);
         }
-        // Tombstones get the time of their expiry from this one, and keep it when the clock is corrected.
-        let now_ms = self.directory().shared.clocks.corrected(own_ms);
+        let clocks = &self.directory().shared.clocks;
+        let now_ms = clocks.corrected(own_ms);
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
         let choose =
@@ -382,6 +382,8 @@ impl Partition {
         if !trusts_time {
             compaction.retain_deletes_from(Offset(0));
         }
+        // Tombstones keep the time of their expiry when the clock is corrected.
+        compaction.retain_new_deletes_since(clocks.latest_possible(own_ms));
         Ok(Some(compaction))
     }
 }
