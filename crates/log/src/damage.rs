@@ -6,6 +6,7 @@
 
 pub(crate) mod check;
 pub(crate) mod derived_files;
+pub(crate) mod last_batch;
 pub(crate) mod repair;
 
 use std::io;

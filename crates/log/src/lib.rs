@@ -60,6 +60,7 @@ pub use compacted_transactions::CompactedTransactions;
 pub use compaction::{CheckDone, CompactedSegment, Compaction, CompactionError, LatestKeys};
 pub use damage::check::{IntactRecords, SegmentCheck};
 pub use damage::derived_files::RebuiltFiles;
+pub use damage::last_batch::UnconfirmedBatch;
 pub use damage::repair::{DamagedSegment, RepairPlan, RepairStep, RepairedSegment, SegmentRepair};
 pub use damage::{Damage, DamageKind};
 pub use error::{AppendError, LogError, ReadError};

@@ -8,6 +8,7 @@ mod losses;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use dohle_model::{LeaderEpoch, Offset};
@@ -40,6 +41,8 @@ pub(crate) struct LoadedLog {
     /// In ascending order. The last one is active.
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) epochs: LeaderEpochs,
+    /// The epoch that their file had for the last record.
+    pub(crate) stored_last_epoch: Option<LeaderEpoch>,
     pub(crate) producers: ProducerStates,
     pub(crate) log_start_offset: Offset,
     pub(crate) log_end_offset: Offset,
@@ -104,7 +107,9 @@ pub(crate) fn load(
     }
     let log_start_offset = if loading.has_start_file { start } else { segments[0].base_offset().max(start) };
     let log_end_offset = segments[segments.len() - 1].next_offset();
-    let mut epochs = loading.load_epochs(&segments, log_start_offset, log_end_offset)?;
+    let mut epochs = loading.read_epochs()?;
+    let stored_last_epoch = epochs.at(log_end_offset.plus(-1));
+    loading.complete_epochs(&mut epochs, &segments, log_start_offset..log_end_offset)?;
     if created && !epochs.is_empty() {
         epochs.clear()?;
     }
@@ -139,6 +144,7 @@ pub(crate) fn load(
         damage: loading.damage,
         segments,
         epochs,
+        stored_last_epoch,
         producers,
         log_start_offset,
         log_end_offset,
@@ -361,8 +367,10 @@ impl LogLoader<'_> {
         let mut walk = BatchWalk::new(file, 0, size, LOOKUP_BYTES);
         let Some(header) = walk.header()? else { return Ok(base) };
         let (first, last) = (Offset(header.base_offset), Offset(header.last_offset()));
-        // The checksum does not cover the offset, which may be damaged instead.
-        let is_plausible = next_base.map_or(self.options.config.cleanup_policy.compact, |next| last < next);
+        // The checksum does not cover the offset, which may be damaged instead. It is, if no earlier release has used
+        // the log since the last start.
+        let may_be_last = self.options.config.cleanup_policy.compact && !self.options.has_current_segments;
+        let is_plausible = next_base.map_or(may_be_last, |next| last < next);
         let is_alone = size <= (header.size_bytes() + BatchHeader::SIZE_BYTES) as u64;
         let is_overflowed = first > base && last.0 - base.0 > RELATIVE_MAX && is_alone;
         if !(is_overflowed && is_plausible && walk.batch(&header)?.is_some_and(crc_is_right)) {
@@ -461,15 +469,24 @@ impl LogLoader<'_> {
         found.iter().zip(bounds).filter(|((epoch, _), bound)| epoch <= bound).map(|(entry, _)| *entry)
     }
 
-    fn load_epochs(&self, segments: &[Arc<Segment>], start: Offset, end: Offset) -> io::Result<LeaderEpochs> {
+    fn read_epochs(&self) -> io::Result<LeaderEpochs> {
         let disk = Arc::clone(&self.folder.disk);
-        let mut epochs = match LeaderEpochs::open(Arc::clone(&disk), &self.folder.path) {
+        match LeaderEpochs::open(Arc::clone(&disk), &self.folder.path) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(%error, "cannot read the leader epochs; taking them from the batches");
-                LeaderEpochs::empty(disk, &self.folder.path)
+                Ok(LeaderEpochs::empty(disk, &self.folder.path))
             }
-            other => other?,
-        };
+            other => other,
+        }
+    }
+
+    /// Makes the epochs of the file those of a log with these segments and offsets.
+    fn complete_epochs(
+        &self,
+        epochs: &mut LeaderEpochs,
+        segments: &[Arc<Segment>],
+        Range { start, end }: Range<Offset>,
+    ) -> io::Result<()> {
         let mut found = Vec::new();
         if epochs.is_empty() {
             let mut latest = -1;
@@ -490,7 +507,6 @@ impl LogLoader<'_> {
             epochs.assign(LeaderEpoch(epoch), Offset(offset))?;
         }
         epochs.truncate_to(end)?;
-        epochs.trim_to(start)?;
-        Ok(epochs)
+        epochs.trim_to(start)
     }
 }

@@ -160,6 +160,8 @@ pub struct LogReader {
     pub(crate) first_open_transaction: AtomicI64,
     /// Never locked while a file is written: data workers read them, and a disk may hang.
     pub(crate) epochs: RwLock<LeaderEpochs>,
+    /// The epoch that their file had for the last record when the log was opened, before a recovery added any.
+    pub(crate) stored_last_epoch: Option<LeaderEpoch>,
     pub(crate) remote: RemoteState,
     /// `None` if there is none, as in nearly all logs.
     pub(crate) damage: ArcSwapOption<KnownDamage>,
@@ -180,6 +182,7 @@ impl LogReader {
             cleaned_end: AtomicI64::new(cleaned_end.min(log_end_offset).0),
             first_open_transaction: AtomicI64::new(i64::MAX),
             epochs: RwLock::new(epochs),
+            stored_last_epoch: None,
             remote: RemoteState::default(),
             damage: ArcSwapOption::empty(),
         }

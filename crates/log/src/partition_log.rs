@@ -105,10 +105,11 @@ impl PartitionLog {
         let open_account = |budget| Box::new(ProducerAccount::new(budget, options.now_ms));
         let mut account = options.producer_budget.clone().map(open_account);
         let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
-        let LoadedLog { segments, epochs, log_start_offset, log_end_offset, .. } = loaded;
+        let LoadedLog { segments, epochs, stored_last_epoch, log_start_offset, log_end_offset, .. } = loaded;
+        let reader = LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end);
         let mut log = Self {
             folder,
-            reader: Arc::new(LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end)),
+            reader: Arc::new(LogReader { stored_last_epoch, ..reader }),
             producers: Box::new(loaded.producers),
             verifications: VerificationStates::default(),
             account,
@@ -132,6 +133,9 @@ impl PartitionLog {
         remote.is_unconfirmed.store(!loaded.has_start_file && log_start_offset == log_end_offset, Ordering::Release);
         if loaded.has_start_file {
             *remote.newest.lock() = NewestRemote::read(&log.folder).map_err(storage)?.map(Box::new);
+        }
+        if let Some(current) = options.leader_epoch {
+            log.list_last_epoch(current);
         }
         log.look_for_first_snapshot();
         log.publish_transactions(&log.active(), &[]);

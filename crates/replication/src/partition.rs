@@ -398,6 +398,8 @@ impl Partition {
 
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
     pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
+        // The other replicas take the last batch as it is.
+        self.take_unconfirmed_batch();
         self.begin_mirror_epoch(log, state);
         // A mirror copies the same records again.
         let noted = if state.source == RecordSource::Mirror { log.forget_lost_end() } else { log.reuse_lost_end() };
@@ -436,6 +438,7 @@ impl Partition {
             self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
         };
         self.on_role_changed(dismissed);
+        self.give_up_unconfirmed_batch(following);
     }
 
     /// Stops leading or following. If this broker was the leader, notifies everything that waits on the partition.

@@ -4,6 +4,7 @@
 //! repairs, and `reporting` tells operators what remains.
 
 pub(crate) mod checking;
+mod last_batch;
 pub(crate) mod mending;
 pub(crate) mod reporting;
 pub(crate) mod sources;
@@ -15,7 +16,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
-use dohle_log::DamageKind;
+use dohle_log::{DamageKind, UnconfirmedBatch};
 use dohle_metadata::PartitionImage;
 use dohle_model::{BrokerId, Offset};
 use parking_lot::Mutex;
@@ -60,6 +61,8 @@ pub(crate) struct Repairs {
     damaged: Mutex<BTreeMap<PartitionKey, (Weak<Partition>, Diagnosis)>>,
     has_new_damage: Notify,
     doubted_epochs: Mutex<BTreeMap<PartitionKey, checking::DoubtedEpoch>>,
+    /// The last batches that nothing has confirmed at the start, until their replicas lead or follow.
+    unconfirmed_batches: Mutex<BTreeMap<PartitionKey, UnconfirmedBatch>>,
     /// The checks that do not wait for their turn. The first one is under way.
     requested: Mutex<VecDeque<CheckRequest>>,
     has_request: Notify,

@@ -27,6 +27,7 @@ const VALUES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 /// A byte of the records of a batch.
 const FLIP: Wound = Wound::Flip(65);
 const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+const ALWAYS_COMPACTED: [(&str, &str); 2] = [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")];
 
 /// Writes [`VALUES`] in segments of three batches.
 async fn fill(site: &Site<'_>, settings: Settings<'_>) {
@@ -225,18 +226,115 @@ fn lowered_epoch_of_the_last_batch_loses_no_election() {
             site.kill(4);
             site.write(EVENTS, values).await;
             site.kill(2);
-            let last = site.stored_batches(2, EVENTS).pop().unwrap();
             assert!(site.stored_batches(3, EVENTS).pop().unwrap().epoch > 0);
-            let disk = site.world().disk(2).clone();
-            let mut bytes = disk.read_to_end(&last.path).unwrap();
-            bytes[last.bytes.start..][12..16].fill(0);
-            disk.replace_file(&last.path, &bytes).unwrap();
+            rewrite_last_batch(site, 2, |offset, _| (offset, 0));
             for node in [3, 4, 2] {
                 site.start(node).await;
             }
             assert_eq!(wait_for(async || leader(site).await, |id| *id != -1).await, 2);
         });
     }
+}
+
+/// Changes the offset and the leader epoch in the header of the last batch on a node that is down.
+fn rewrite_last_batch(site: &Site<'_>, node: u8, change: impl Fn(i64, i32) -> (i64, i32)) {
+    let last = site.stored_batches(node, EVENTS).pop().unwrap();
+    let (offset, epoch) = change(last.offsets.start, last.epoch);
+    let disk = site.world().disk(node).clone();
+    let mut bytes = disk.read_to_end(&last.path).unwrap();
+    bytes[last.bytes.start..][..8].copy_from_slice(&offset.to_be_bytes());
+    bytes[last.bytes.start..][12..16].copy_from_slice(&epoch.to_be_bytes());
+    disk.replace_file(&last.path, &bytes).unwrap();
+}
+
+#[test]
+fn raised_offset_of_the_last_batch_wins_no_election() {
+    crash_with_stale_replica(|site| rewrite_last_batch(site, 3, |offset, epoch| (offset + 1, epoch)));
+}
+
+#[test]
+fn last_batch_that_is_raised_to_a_later_epoch_of_the_partition_wins_no_election() {
+    crash_with_stale_replica(|site| {
+        let later = site.stored_batches(3, EVENTS).pop().unwrap().epoch + 1;
+        rewrite_last_batch(site, 2, |offset, _| (offset, later));
+    });
+}
+
+#[test]
+fn follower_skips_no_record_for_the_raised_offset_of_its_last_batch() {
+    for policy in ["delete", "compact"] {
+        simulate_one(2, FOUR, async |site| {
+            fill(site, &[("cleanup.policy", policy)]).await;
+            site.write(EVENTS, &["k"]).await;
+            site.kill(3);
+            site.write(EVENTS, &["l", "m", "n"]).await;
+            rewrite_last_batch(site, 3, |offset, epoch| (offset + 1, epoch));
+            site.start(3).await;
+            assert_whole(site, &[&VALUES[..], &["k", "l", "m", "n"]].concat()).await;
+        });
+    }
+}
+
+#[test]
+fn offset_that_is_raised_beyond_the_index_does_not_rename_its_segment() {
+    simulate_one(2, FOUR, async |site| {
+        fill(site, &[("cleanup.policy", "compact")]).await;
+        for node in [4, 3, 2] {
+            site.stop(node).await;
+        }
+        rewrite_last_batch(site, 2, |offset, epoch| (offset + (1 << 40), epoch));
+        for node in REPLICAS {
+            site.start(node).await;
+        }
+        site.write(EVENTS, &["k"]).await;
+        assert_whole(site, &[&VALUES[..], &["k"]].concat()).await;
+        assert_eq!(site.read(EVENTS).await.end, 11);
+    });
+}
+
+#[test]
+fn followers_join_a_leader_whose_last_listed_epoch_is_damaged() {
+    // The epoch has one batch, or its last one begins a segment.
+    for (values, damage) in [&["k"][..], &["k", "l", "m"]].into_iter().flat_map(|it| [(it, (1, 0)), (it, (0, 40))]) {
+        simulate_one(2, FOUR, async |site| {
+            fill(site, &[]).await;
+            site.stop(2).await;
+            site.start(2).await;
+            site.wait_until_in_sync(EVENTS).await;
+            site.make_leader(EVENTS, 2, PREFERRED).await;
+            site.write(EVENTS, values).await;
+            for node in [4, 3, 2] {
+                site.stop(node).await;
+            }
+            let epoch = site.stored_batches(2, EVENTS).pop().unwrap().epoch;
+            let (disk, path) = (site.world().disk(2).clone(), Path::new("/data/events-0/leader-epoch-checkpoint"));
+            let text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
+            let damaged =
+                text.replace(&format!("\n{epoch} 10\n"), &format!("\n{} {}\n", epoch + damage.0, 10 + damage.1));
+            assert_ne!(damaged, text);
+            disk.replace_file(path, damaged.as_bytes()).unwrap();
+            site.start(2).await;
+            wait_for(async || leader(site).await, |id| *id == 2).await;
+            site.start(3).await;
+            site.start(4).await;
+            assert_whole(site, &[&VALUES[..], values].concat()).await;
+        });
+    }
+}
+
+#[test]
+fn bytes_behind_the_last_batch_of_a_sealed_segment_reach_no_consumer() {
+    simulate_one(7, ONE, async |site| {
+        fill(site, &[]).await;
+        site.stop(1).await;
+        let path = site.stored_batches(1, EVENTS).remove(4).path;
+        let disk = site.world().disk(1).clone();
+        let intact = disk.read_to_end(&path).unwrap();
+        disk.replace_file(&path, &[&intact[..], &[7; 40]].concat()).unwrap();
+        site.start(1).await;
+        assert_whole(site, &VALUES).await;
+        assert_eq!(disk.read_to_end(&path).unwrap(), intact);
+    });
 }
 
 /// Stops all nodes, damages their copies as a bad backup would, and rebuilds the quorum.
@@ -659,29 +757,64 @@ fn clock_that_is_behind_writes_no_timestamp_that_expires_after_its_correction() 
 #[test]
 fn clock_that_is_ahead_compacts_no_young_record() {
     simulate_one(9, FOUR, async |site| {
-        let lag = ("min.compaction.lag.ms", "86400000");
-        fill(site, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0"), lag]).await;
+        fill(site, &[&ALWAYS_COMPACTED[..], &[("min.compaction.lag.ms", "86400000")]].concat()).await;
         site.write(EVENTS, &VALUES).await;
+        let other = ("other", 0);
+        site.create_topic(other.0, 1, &[&ALWAYS_COMPACTED[..], &[("internal.segment.bytes", "220")]].concat()).await;
+        site.place(other, &[3, 2, 4]).await;
         site.world().set_clock_error(2, MONTH_MS);
-        sleep(Duration::from_secs(10)).await;
+        // Two compactions of another topic show that the cleaner has visited all logs with the wrong clock.
+        for first in [0, 7] {
+            site.write(other, &["k"; 7]).await;
+            wait_for(async || site.stored(2, other, 0).entries.contains_key(&first), |has_value| !has_value).await;
+        }
         site.world().set_clock_error(2, 0);
         assert_whole(site, &[VALUES, VALUES].concat()).await;
     });
 }
 
+/// Has a node whose clock is wrong compact a tombstone, corrects the clock, and has it compact again.
+async fn assert_tombstone_outlasts_correction(site: &Site<'_>, node: u8) {
+    site.write(EVENTS, &["a=", "k", "l", "m"]).await;
+    let has_offset = |offset: i64| site.stored(node, EVENTS, 0).entries.contains_key(&offset);
+    wait_for(async || has_offset(0), |has_value| !has_value).await;
+    site.world().set_clock_error(node, 0);
+    site.write(EVENTS, &["b", "n", "o", "p"]).await;
+    wait_for(async || has_offset(1), |has_value| !has_value).await;
+    assert!(has_offset(10), "the tombstone stays for a day");
+}
+
 #[test]
 fn clock_that_is_behind_shortens_the_life_of_no_tombstone() {
     simulate_one(9, FOUR, async |site| {
-        fill(site, &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]).await;
-        sleep(Duration::from_secs(15)).await;
+        fill(site, &ALWAYS_COMPACTED).await;
         site.world().set_clock_error(3, -MONTH_MS);
-        site.write(EVENTS, &["a=", "k", "l", "m"]).await;
-        let has_offset = |offset: i64| site.stored(3, EVENTS, 0).entries.contains_key(&offset);
-        wait_for(async || has_offset(0), |has_value| !has_value).await;
-        site.world().set_clock_error(3, 0);
-        site.write(EVENTS, &["b", "n", "o", "p"]).await;
-        wait_for(async || has_offset(1), |has_value| !has_value).await;
-        assert!(has_offset(10), "the tombstone stays for a day");
+        wait_for(async || site.damage_of(3).await, |it| it.clock_lag_ms > MONTH_MS - 60_000).await;
+        assert_tombstone_outlasts_correction(site, 3).await;
+    });
+}
+
+#[test]
+fn broker_that_starts_behind_the_only_other_one_shortens_the_life_of_no_tombstone() {
+    simulate_one(9, Layout { nodes: 2, ..ONE }, async |site| {
+        site.create_topic(TOPIC, 1, &[&ALWAYS_COMPACTED[..], &[("internal.segment.bytes", "220")]].concat()).await;
+        site.place(EVENTS, &[1, 2]).await;
+        site.write(EVENTS, &VALUES).await;
+        site.stop(2).await;
+        site.world().set_clock_error(2, -MONTH_MS);
+        site.start(2).await;
+        site.wait_until_in_sync(EVENTS).await;
+        assert_tombstone_outlasts_correction(site, 2).await;
+    });
+}
+
+#[test]
+fn sole_broker_whose_clock_goes_back_shortens_the_life_of_no_tombstone() {
+    simulate_one(9, ONE, async |site| {
+        let any_timestamp = ("message.timestamp.after.max.ms", "9223372036854775807");
+        fill(site, &[&ALWAYS_COMPACTED[..], &[any_timestamp]].concat()).await;
+        site.world().set_clock_error(1, -MONTH_MS);
+        assert_tombstone_outlasts_correction(site, 1).await;
     });
 }
 

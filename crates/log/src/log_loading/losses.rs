@@ -1,5 +1,6 @@
 //! Notices at a start that a log lacks records which it has had.
 
+use std::cmp::Ordering;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,13 +40,17 @@ impl LogLoader<'_> {
         self.synced.last().map_or(Offset(0), |last| last.next_offset)
     }
 
-    /// Whether an opened segment has less than when it was synced, or the same bytes with another end or with other
-    /// aborted transactions.
+    /// Whether an opened segment has less than when it was synced, more bytes for the same records, or the same bytes
+    /// with another end or with other aborted transactions.
     pub(super) fn contradicts_checkpoint(&self, segment: &Segment, is_last: bool) -> bool {
         let Some(synced) = self.synced(segment.base_offset()) else { return false };
         let has_other_end = is_last && segment.next_offset() > synced.next_offset;
         let differs = has_other_end || segment.aborted_checksum() != synced.aborted_checksum;
-        segment.size_bytes() < synced.size_bytes || (segment.size_bytes() == synced.size_bytes && differs)
+        match segment.size_bytes().cmp(&synced.size_bytes) {
+            Ordering::Less => true,
+            Ordering::Equal => differs,
+            Ordering::Greater => segment.next_offset() == synced.next_offset,
+        }
     }
 
     /// Puts an empty segment in the place of each one that is missing before the last one, so that a repair has a

@@ -48,9 +48,7 @@ impl Partition {
         if self.is_closed() || self.directory().failure().is_some() {
             return Some(OFFLINE);
         }
-        let (reader, end) = (self.reader(), self.reader().log_end_offset());
-        // An epoch in which this replica has led without a record does not count, unless retention has left no other.
-        let epoch = self.certain_epoch_before(end).or_else(|| reader.leader_epoch_at(end));
+        let (epoch, end) = self.certain_end();
         matches!(*self.role.read(), Role::Idle).then_some((epoch.map_or(-1, |epoch| epoch.0), end.0))
     }
 }

@@ -139,12 +139,8 @@ impl Damage {
         let position_in =
             |bytes: Range<u64>| usize::try_from(bytes.start + site.below(bytes.end - bytes.start)).unwrap();
         let size = batch.bytes.len() as u64;
-        // A wrong offset in a gap cannot be told from a right one, nor one in records that were never synced.
-        let first = match self {
-            _ if is_compacted => CHECKED_FROM,
-            Self::Crashed => EPOCH_BYTES.start as u64,
-            Self::Running | Self::Stopped | Self::Clock | Self::OldDisk => 0,
-        };
+        // A wrong offset in a gap cannot be told from a right one.
+        let first = if is_compacted { CHECKED_FROM } else { 0 };
         let in_header = Wound::Flip(position_in(first..BatchHeader::SIZE_BYTES as u64));
         let flip = site.pick(&[in_header, Wound::Flip(position_in(first..size))]);
         let index = Wound::FlipIndex(site.pick(&["index", "timeindex", "txnindex"]));
