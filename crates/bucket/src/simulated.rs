@@ -86,6 +86,7 @@ struct State {
     /// Each runtime with its own time and ours at the first meeting. The instants of two runtimes are unrelated.
     clocks: Vec<(Handle, Instant, Duration)>,
     has_outage: bool,
+    hides_sizes: bool,
     faults: Faults,
     counts: Counts,
     /// By the folder below that of the cluster.
@@ -146,6 +147,11 @@ impl SimulatedBucket {
     /// During an outage, every operation fails at once and has no effect.
     pub fn set_outage(&self, has_outage: bool) {
         self.state().has_outage = has_outage;
+    }
+
+    /// From now on, listings give each object the size 0.
+    pub fn hide_sizes(&self) {
+        self.state().hides_sizes = true;
     }
 
     /// Sets the faults of later operations. Late writes that are under way still arrive.
@@ -293,7 +299,9 @@ impl Bucket for SimulatedBucket {
         let start = key::of_object("", folder)? + "/";
         self.request(|state| {
             let below = state.objects.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
-            below.for_each(|(key, object)| visitor(&key[start.len()..], object.bytes.len() as u64));
+            for (key, object) in below {
+                visitor(&key[start.len()..], if state.hides_sizes { 0 } else { object.bytes.len() as u64 });
+            }
             Ok(())
         })
         .await

@@ -196,6 +196,7 @@ impl Store {
 pub(crate) struct SegmentObjects {
     has_index: bool,
     has_snapshot: bool,
+    chunk_count: usize,
     chunk_bytes: u64,
 }
 
@@ -204,13 +205,21 @@ impl SegmentObjects {
         match name {
             "index" => self.has_index = true,
             "snapshot" => self.has_snapshot = true,
-            _ => self.chunk_bytes += size_bytes,
+            _ => {
+                self.chunk_count += 1;
+                self.chunk_bytes += size_bytes;
+            }
         }
     }
 
     /// Whether they are all objects of `segment`.
     pub(crate) fn are_complete(&self, segment: &RemoteSegment) -> bool {
         self.has_index && self.has_snapshot && self.chunk_bytes >= u64::from(segment.stored_bytes)
+    }
+
+    /// The same by their number alone.
+    pub(crate) fn are_as_many_as_in(&self, index: &SegmentIndex) -> bool {
+        self.has_index && self.has_snapshot && self.chunk_count >= index.chunks.len()
     }
 }
 

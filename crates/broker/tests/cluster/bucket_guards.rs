@@ -542,6 +542,31 @@ fn local_retention_of_each_running_replica_keeps_the_records_whose_objects_are_m
 }
 
 #[test]
+fn local_retention_goes_by_the_objects_if_a_listing_has_wrong_sizes() {
+    simulate_with_bucket(1, ONE, async |site| {
+        let bucket = &site.objects().bucket;
+        bucket.hide_sizes();
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        wait_for_local_start(site, 1, 3).await;
+
+        site.configure(ARCHIVE, &[("local.retention.bytes", "-2")]).await;
+        site.write(PARTITION, &VALUES[4..7]).await;
+        wait_for_upload(site, 6).await;
+        site.objects().exempt.set(Some(site.topic_id(ARCHIVE).await));
+        let cut = site.manifest(PARTITION).await.segments.pop().unwrap();
+        let is_chunk = |key: &String| key.contains(&format!("{}/{:020}.log", cut.id, cut.id.base_offset.0));
+        let key = bucket.keys().into_iter().find(is_chunk).unwrap();
+        let object = bucket.remove(&key).unwrap();
+        bucket.insert(&key, object.slice(1..));
+        site.configure(ARCHIVE, &[("local.retention.bytes", "1")]).await;
+        wait_for_problem(site, 1, "lacks objects").await;
+        wait_for_local_start(site, 1, cut.offsets.start.0).await;
+        assert_eq!(site.read(PARTITION).await.values(), VALUES[..7]);
+    });
+}
+
+#[test]
 fn brokers_with_different_buckets_notice_that() {
     simulate_with_bucket(1, LAYOUT, async |site| {
         sleep(2 * ROUNDS).await;

@@ -135,8 +135,16 @@ impl ReplicaTask {
         let remote = self.replica.remote()?;
         let permit = self.replica.services.deletions.acquire().await;
         let listing = Listing::with(&segments, &remote, &summary).await?;
-        drop(permit);
         segments.retain(|segment| !listing.is_complete(segment));
+        // A store that lists other sizes than it serves must not fill the disks.
+        while let Some(first) = segments.first() {
+            match self.verify(first).await {
+                Err(error) if error.is_damage() => break,
+                verified => verified?,
+            }
+            segments.remove(0);
+        }
+        drop(permit);
         let missing = segments.first().map(|first| {
             let error = TieringError::SegmentsMissing { count: segments.len(), first: remote.segment_folder(first.id) };
             self.replica.warn(&error, "local retention stops before records that are missing from the bucket");
@@ -146,5 +154,18 @@ impl ReplicaTask {
         });
         self.replica.progress.lock().missing_copy = missing;
         Ok(segments.first().map_or(end, |first| first.offsets.start))
+    }
+
+    /// Fails unless the bucket serves all chunks of a segment intact. Reads none if an object is missing.
+    async fn verify(&self, segment: &RemoteSegment) -> Result<(), TieringError> {
+        let remote = self.replica.remote()?;
+        let index = remote.index(segment).await?;
+        if !remote.objects_of(segment.id).await?.are_as_many_as_in(&index) {
+            return Err(TieringError::Missing(remote.segment_folder(segment.id)));
+        }
+        for chunk in &index.chunks {
+            drop(self.download(segment, chunk).await?);
+        }
+        Ok(())
     }
 }
