@@ -754,6 +754,23 @@ fn acl_that_is_removed_here_does_not_return_although_its_mirror_is_deleted() {
 }
 
 #[test]
+fn mirror_is_kept_if_one_batch_cannot_leave_its_grants_to_another() {
+    let cluster = Cluster::new(&[]);
+    change_other_mirror(&cluster, "n", MirrorOperation::Create);
+    let grant = |index| MirrorCopy::Acl(acl(&format!("allow ann read group g{index}"))).key();
+    let copies: Vec<_> =
+        (0..10_000).map(|index| ChangedCopy { key: grant(index), value: Some(String::new()) }).collect();
+    for copies in copies.chunks(1000) {
+        let update = UpdateMirrorRequest { name: "n".to_owned(), copies: copies.to_vec(), ..Default::default() };
+        cluster.update(update).now_or_never().unwrap().unwrap();
+    }
+    let operation = MirrorOperation::Delete.code();
+    let request = AlterMirrorRequest { name: "n".to_owned(), operation, ..Default::default() };
+    let refusal = cluster.controller.lock().alter_mirror(&request).error_message.unwrap();
+    assert!(refusal.contains("too many ACLs and quotas to leave them to the mirror m"), "{refusal}");
+}
+
+#[test]
 fn topic_is_protected_although_its_acls_were_removed_after_a_trial() {
     let acls = ["deny bob read topic a", "deny bob read group g", "allow ann read topic a"];
     for is_open in [false, true] {
