@@ -34,6 +34,16 @@ pub struct PartitionOrigin {
 }
 
 impl PartitionMetadata {
+    /// Whether the folder is that of a topic, even if one character of the id is damaged. Ids are random, so those of
+    /// two topics are never that close.
+    #[must_use]
+    pub fn belongs_to(&self, topic_id: TopicId) -> bool {
+        self.topic_id == topic_id || {
+            let (found, expected) = (self.topic_id.to_string(), topic_id.to_string());
+            found.bytes().zip(expected.bytes()).filter(|(a, b)| a != b).count() == 1
+        }
+    }
+
     fn encode(&self) -> String {
         let mut text = format!("version: 0\ntopic_id: {}\n", self.topic_id);
         if let Some(PartitionOrigin { cluster_id, metadata_offset }) = &self.placed_by {
@@ -74,10 +84,16 @@ pub(crate) fn write(disk: &dyn Disk, directory: &Path, metadata: &PartitionMetad
     disk.replace_file(&directory.join(FILE_NAME), metadata.encode().as_bytes())
 }
 
-/// Checks the topic id in the file, or writes and syncs the file if it does not exist.
+/// Checks the topic id in the file, or writes and syncs the file if it does not exist or the id is damaged.
 pub(crate) fn check_or_write(disk: &dyn Disk, directory: &Path, topic_id: TopicId) -> Result<(), LogError> {
     match read(disk, directory)? {
         Some(PartitionMetadata { topic_id: found, .. }) if found == topic_id => Ok(()),
+        Some(damaged) if damaged.belongs_to(topic_id) => {
+            let path = directory.join(FILE_NAME);
+            let found = damaged.topic_id;
+            tracing::warn!(path = %path.display(), %found, %topic_id, "a topic id is damaged; writing it again");
+            write(disk, directory, &PartitionMetadata { topic_id, ..damaged }).map_err(LogError::storage(path))
+        }
         Some(PartitionMetadata { topic_id: found, .. }) => {
             Err(LogError::TopicId { path: directory.join(FILE_NAME), found, expected: topic_id })
         }

@@ -337,6 +337,23 @@ fn bytes_behind_the_last_batch_of_a_sealed_segment_reach_no_consumer() {
     });
 }
 
+#[test]
+fn sole_replica_keeps_its_records_if_its_topic_id_is_damaged() {
+    simulate_one(7, ONE, async |site| {
+        fill(site, &[]).await;
+        site.stop(1).await;
+        let (disk, path) = (site.world().disk(1).clone(), Path::new("/data/events-0/partition.metadata"));
+        let intact = disk.read_to_end(path).unwrap();
+        let mut damaged = intact.clone();
+        let character = &mut damaged["version: 0\ntopic_id: ".len() + 3];
+        *character = if *character == b'B' { b'C' } else { b'B' };
+        disk.replace_file(path, &damaged).unwrap();
+        site.start(1).await;
+        assert_whole(site, &VALUES).await;
+        assert_eq!(disk.read_to_end(path).unwrap(), intact);
+    });
+}
+
 /// Stops all nodes, damages their copies as a bad backup would, and rebuilds the quorum.
 async fn restore_with(site: &Site<'_>, wounds: &[(u8, i64, Wound)]) {
     for node in site.nodes().rev() {

@@ -321,6 +321,7 @@ impl ReplicaManager {
             Arc::clone(environment),
         );
         partition.check_last_epoch();
+        partition.note_unconfirmed_batch();
         if lacks_flush {
             // A killed process leaves records in the page cache, which would now count as replicated. A failure has
             // been reported, and has taken the directory offline.
@@ -382,7 +383,7 @@ impl ReplicaManager {
                 })?;
                 let topic = image.topic(&topic_partition.topic).filter(|topic| {
                     let partition = topic.partition(topic_partition.partition);
-                    let is_same = metadata.as_ref().is_none_or(|metadata| metadata.topic_id == topic.id);
+                    let is_same = metadata.as_ref().is_none_or(|metadata| metadata.belongs_to(topic.id));
                     is_same && partition.is_some_and(|partition| partition.replicas.contains(&self.node_id()))
                 });
                 if let Some(topic) = topic {

@@ -171,7 +171,6 @@ pub(super) async fn on_disk<T: Send + 'static>(
 impl Partition {
     /// Has the last segment checked at once if its leader epoch is in doubt, which cannot wait for its turn. Blocks.
     pub(crate) fn check_last_epoch(&self) {
-        self.note_unconfirmed_batch();
         // A segment that cannot be read is checked when a reader needs it.
         if let Ok(Some(of_batch)) = self.reader().unlisted_last_epoch() {
             let log_end_offset = self.reader().log_end_offset();

@@ -9,7 +9,7 @@ use crate::partition::Partition;
 
 impl Partition {
     /// Looks at the last batch of a log that has just been opened. Blocks.
-    pub(super) fn note_unconfirmed_batch(&self) {
+    pub(crate) fn note_unconfirmed_batch(&self) {
         self.take_unconfirmed_batch();
         let log_directory = self.directory().log_directory();
         let is_end_confirmed = log_directory.was_cleanly_shut_down()
