@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_config::TopicConfig;
-use dohle_metadata::features::RETAINS_DELETES;
+use dohle_metadata::features::{ELIGIBLE_LEADER_REPLICAS, RETAINS_DELETES};
 use dohle_metadata::founding::Founding;
 use dohle_metadata::mirrors::MirrorTopic;
 use dohle_metadata::{Delta, Image, PartitionImage, TopicImage};
@@ -428,6 +428,7 @@ impl ReplicaManager {
             config: Arc::clone(config),
             metadata_offset: image.metadata_offset(),
             leader_retains_deletes: leader.is_some_and(|leader| leader.features.contains_key(RETAINS_DELETES.0)),
+            has_elr: image.feature_level(ELIGIBLE_LEADER_REPLICAS).is_some(),
             awaited_founding: image.awaits_first_election(partition).then(|| image.founding()).flatten(),
             source: RecordSource::of(image.mirrors(), topic.id),
             mirror: MirrorLeadership::of(image.mirrors(), (topic.id, wanted.partition), partition.leader_epoch),

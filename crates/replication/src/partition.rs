@@ -174,6 +174,8 @@ pub struct Partition {
     pub(crate) lags: AtomicBool,
     /// Whether the partition has no other replica.
     pub(crate) is_sole_replica: AtomicBool,
+    /// Whether this replica has led or followed since its log was opened.
+    has_had_role: AtomicBool,
     fetch_waiters: FetchWaiters,
     closed: ArcSwapOption<CloseReason>,
 }
@@ -225,6 +227,7 @@ impl Partition {
             role: RwLock::new(Role::Idle),
             lags: AtomicBool::new(true),
             is_sole_replica: AtomicBool::new(false),
+            has_had_role: AtomicBool::new(false),
             fetch_waiters: FetchWaiters::default(),
             closed: ArcSwapOption::empty(),
         })
@@ -398,6 +401,7 @@ impl Partition {
 
     /// Prepares the log for a leader. Writes to the disk, so the role must not be locked: everything asks for it.
     pub(crate) fn begin_epoch(&self, log: &mut LockedLog<'_>, state: &mut LeaderState) {
+        self.has_had_role.store(true, Ordering::Relaxed);
         // The other replicas take the last batch as it is.
         self.take_unconfirmed_batch();
         self.begin_mirror_epoch(log, state);
@@ -434,6 +438,7 @@ impl Partition {
             if following.leader_epoch.0 == 0 && following.was_in_sync {
                 self.reader().confirm();
             }
+            self.has_had_role.store(true, Ordering::Relaxed);
             self.lags.store(true, Ordering::Relaxed);
             self.change_role(&mut role, Role::Follower(FollowerState::new(following)))
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dohle_bucket::simulated::SimulatedBucket;
 use dohle_metadata::BucketClaim;
-use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION};
+use dohle_metadata::features::{BUCKET_GUARDS_FROM, DOHLE_VERSION, ELIGIBLE_LEADER_REPLICAS};
 use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::messages::ClaimBucketRequest;
 use dohle_seams::simulated::SeededRandomness;
@@ -255,6 +255,51 @@ fn sole_replica_from_an_older_copy_of_its_disk_waits_for_the_bucket_and_continue
             assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..count], &["k"]].concat());
         });
     }
+}
+
+#[test]
+fn without_eligible_replicas_the_last_in_sync_one_continues_after_the_bucket_if_its_disk_is_older() {
+    for is_stopped_for_the_copy in [false, true] {
+        simulate_with_bucket(1, LAYOUT, async |site| {
+            site.set_feature(ELIGIBLE_LEADER_REPLICAS, 0).await;
+            create(site).await;
+            site.stop(3).await;
+            site.write(PARTITION, &VALUES[..4]).await;
+            if is_stopped_for_the_copy {
+                site.stop(2).await;
+            }
+            write_back(site.world().disk(2));
+            let older = site.world().disk(2).snapshot();
+            if is_stopped_for_the_copy {
+                site.start(2).await;
+            }
+            site.write(PARTITION, &VALUES[4..]).await;
+            wait_for_upload(site, 9).await;
+            site.stop(2).await;
+            site.world().swap_disk(2, older);
+            site.start(2).await;
+            site.write(PARTITION, &["k"]).await;
+            assert_eq!(site.read(PARTITION).await.values(), [&VALUES[..9], &["k"]].concat());
+        });
+    }
+}
+
+#[test]
+fn without_eligible_replicas_neither_a_clean_restart_nor_a_failover_waits_for_the_bucket() {
+    simulate_with_bucket(1, LAYOUT, async |site| {
+        site.set_feature(ELIGIBLE_LEADER_REPLICAS, 0).await;
+        create(site).await;
+        site.write(PARTITION, &VALUES[..4]).await;
+        site.objects().bucket.set_outage(true);
+        site.kill(3);
+        site.start(3).await;
+        site.wait_until_in_sync(PARTITION).await;
+        site.kill(2);
+        site.write(PARTITION, &["after a failover"]).await;
+        site.stop(3).await;
+        site.start(3).await;
+        site.write(PARTITION, &["after a restart"]).await;
+    });
 }
 
 #[test]

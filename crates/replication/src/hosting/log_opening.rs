@@ -33,6 +33,8 @@ pub(crate) struct Placement {
     pub(crate) metadata_offset: i64,
     /// See [`FollowedLeader::retains_deletes`](crate::FollowedLeader::retains_deletes).
     pub(crate) leader_retains_deletes: bool,
+    /// Whether the cluster has eligible leader replicas, with which the controller acts on an unclean shutdown.
+    pub(crate) has_elr: bool,
     /// The rebuilt founding, while the partition awaits its first election in it.
     pub(crate) awaited_founding: Option<Founding>,
     /// These two change only together with the leader epoch.

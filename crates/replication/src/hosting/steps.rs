@@ -94,7 +94,7 @@ impl ReplicaManager {
                     now: Instant::now(),
                 });
                 (state.source, state.mirror) = (placement.source, placement.mirror.clone());
-                state.may_be_behind = partition.may_be_behind(image);
+                state.may_be_behind = partition.may_be_behind(image, placement.has_elr);
                 partition.become_leader(state);
                 if placement.mirror.as_ref().is_some_and(|mirror| mirror.recovery.is_some()) {
                     // The entries of the former log must not vouch for the records that are copied next.

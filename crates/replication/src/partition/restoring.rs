@@ -1,6 +1,7 @@
 //! Fills the log of an elected replica from the bucket, before it leads. The crate `tiering` provides the records.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dohle_log::{FollowError, LogState};
@@ -23,11 +24,20 @@ pub enum RestoredStart {
 
 impl Partition {
     /// Whether this replica, which `image` makes the leader, may lack records that were committed.
-    pub(crate) fn may_be_behind(&self, image: &PartitionImage) -> bool {
+    pub(crate) fn may_be_behind(&self, image: &PartitionImage, has_elr: bool) -> bool {
         let goes_on_leading = self.leader_epoch().is_some_and(|own| image.leader_epoch.0 <= own.0.saturating_add(1));
         // That includes each crash of a sole replica, whose disk looks the same as an older snapshot of it.
         let is_unclean = image.leader_recovery_state == LeaderRecoveryState::Recovering;
-        (is_unclean || self.has_lost_end()) && !goes_on_leading
+        (is_unclean || self.has_lost_end() || (!has_elr && self.may_have_older_disk(image))) && !goes_on_leading
+    }
+
+    /// Without eligible leader replicas, the controller elects the last in-sync replica whatever it has returned with.
+    /// A copy of its disk was taken either while it ran, or before its last leader epoch.
+    fn may_have_older_disk(&self, image: &PartitionImage) -> bool {
+        // One epoch has begun with its shutdown, and one with its return.
+        let last_led = LeaderEpoch(image.leader_epoch.0 - 2);
+        let was_clean = self.directory().log_directory().was_cleanly_shut_down();
+        !self.has_had_role.load(Ordering::Relaxed) && (!was_clean || self.reader().latest_epoch() < Some(last_led))
     }
 
     /// Whether it has to learn from the bucket where the partition ends before it leads. Beginning at the end of an
