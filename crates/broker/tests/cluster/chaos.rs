@@ -207,7 +207,14 @@ fn tiered_topic_survives_random_faults() {
 
 #[test]
 fn mirror_survives_random_faults() {
-    let cases = ["planned stops", "forced stops", "reversals", "batches refused by a mirror", "gone: by compaction"];
+    let cases = [
+        "planned stops",
+        "forced stops",
+        "reversals",
+        "batches refused by a mirror",
+        "gone: by compaction",
+        "damaged batches skipped by a mirror",
+    ];
     run_seeds_reaching(&cases, 4, mirroring_scenario);
 }
 

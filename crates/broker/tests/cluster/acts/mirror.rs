@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tokio::{join, select};
 
-use super::Operation;
+use super::{Operation, source_damage};
 use crate::application::{self, APPLICATION, Application, INPUT, bookmark};
 use crate::archive::ARCHIVE;
 use crate::model::{Origin, Reason};
@@ -40,7 +40,8 @@ fn topics(stage: &Stage<'_>) -> Vec<&'static str> {
 pub(crate) async fn create(stage: &Stage<'_>, mirror: &Site<'_>) {
     mirror.pause(2500).await;
     let (topics, fetchers) = (topics(stage), mirror.pick(&["1", "2"]));
-    let settings = [("topics.include", &*topics.join(",")), ("mirror.num.replica.fetchers", fetchers)];
+    let included = format!("{},{}", topics.join(","), source_damage::TOPIC);
+    let settings = [("topics.include", &*included), ("mirror.num.replica.fetchers", fetchers)];
     mirror.create_mirror(stage.home(), &settings).await;
     wait_for(async || mirror.describe().await, |it| it.topics.len() == topics.len()).await;
 }

@@ -6,6 +6,7 @@ mod damage;
 pub(crate) mod mirror;
 mod recovery;
 mod restore;
+mod source_damage;
 mod sweep;
 mod unclean_election;
 
@@ -38,6 +39,8 @@ pub(crate) enum Operation {
     FailOver,
     /// The former source becomes a mirror.
     Reverse,
+    /// The mirror meets a batch that is damaged on all replicas of its source.
+    DamageSource,
     Damage(Damage),
     ElectUncleanly(UncleanElection),
     Restore(Restore),
@@ -58,6 +61,7 @@ impl Operation {
             Self::CutOver => mirror::stop(stage, true).boxed_local().await,
             Self::FailOver => mirror::stop(stage, false).boxed_local().await,
             Self::Reverse => mirror::reverse(stage).boxed_local().await,
+            Self::DamageSource => source_damage::damage_source(stage).boxed_local().await,
             Self::Damage(damage) => damage.carry_out(stage).boxed_local().await,
             Self::ElectUncleanly(election) => election.carry_out(stage).boxed_local().await,
             Self::Restore(restore) => restore.carry_out(stage).boxed_local().await,
@@ -76,6 +80,7 @@ impl fmt::Display for Operation {
             Self::CutOver => write!(f, "cut-over"),
             Self::FailOver => write!(f, "fail-over"),
             Self::Reverse => write!(f, "reverse"),
+            Self::DamageSource => write!(f, "damage-source"),
             Self::Damage(damage) => write!(f, "damage {damage}"),
             Self::ElectUncleanly(UncleanElection { stale, disk, former, returns }) => {
                 write!(f, "elect-uncleanly {stale} {disk} after {former}{}", if returns { " and back" } else { "" })
@@ -102,6 +107,7 @@ impl FromStr for Operation {
             ["cut-over"] => Self::CutOver,
             ["fail-over"] => Self::FailOver,
             ["reverse"] => Self::Reverse,
+            ["damage-source"] => Self::DamageSource,
             ["elect-uncleanly", stale, disk, "after", former, ref rest @ ..]
                 if matches!(rest, [] | ["and", "back"]) =>
             {

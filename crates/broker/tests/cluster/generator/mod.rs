@@ -370,6 +370,9 @@ pub(crate) fn mirroring_scenario(seed: u64) -> Scenario {
     let mut scenario = deserted_scenario(&generator, seed);
     generator.add_mirror(&mut scenario);
     generator.add_mirror_acts(&mut scenario, seed % 4);
+    if scenario.acts.is_empty() {
+        generator.add_source_damage(&mut scenario);
+    }
     scenario
 }
 

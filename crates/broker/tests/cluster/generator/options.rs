@@ -192,6 +192,15 @@ impl Generator {
         }
     }
 
+    /// Lets a mirror that is never stopped meet damage. A crash of the source would cut its log there.
+    pub(super) fn add_source_damage(&self, scenario: &mut Scenario) {
+        let mut faults = Vec::new();
+        for _ in 0..self.below(4) {
+            self.add(&mut faults, self.faults_of_a_site(scenario.mirror.unwrap(), true));
+        }
+        scenario.acts.push(Act { operation: Operation::DamageSource, faults });
+    }
+
     /// Adds some of the operations that lose records or disks.
     pub(super) fn add_disasters(&self, scenario: &mut Scenario) {
         let mut operations = Vec::new();
