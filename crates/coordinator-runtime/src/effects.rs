@@ -87,8 +87,8 @@ impl<C: Coordinator> Effects<C> {
         self.is_applied_first = true;
     }
 
-    /// Flushes the leader's log after the decision's records, whatever the topic's settings. The shard waits for the
-    /// disk meanwhile, so this is only for rare records that a power cut must not take.
+    /// Has all replicas flush the decision's records, whatever the topic's settings. All later replies of the shard
+    /// wait for their disks, so this is only for rare records that a power cut must not take.
     pub fn flush(&mut self) {
         self.needs_flush = true;
     }

@@ -85,13 +85,9 @@ pub trait PartitionLogs: Send + Sync + 'static {
     /// If leadership is lost. The runtime applies its own timeout.
     fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>>;
 
-    /// Resolves once all records of the leader's log are on its disk. By default, a log has no disk to wait for.
-    ///
-    /// # Errors
-    /// If the disk fails, or this broker does not lead the partition.
-    fn flush(&self, _led: LedPartition) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    /// Keeps the next batch from being committed until the in-sync replicas have it on disk. By default, a log has no
+    /// disk.
+    fn flush_next_append(&self, _led: LedPartition) {}
 
     /// Returns the epoch since which this broker has led the partition without interruption, or `None` if it does not
     /// lead, or if this is unknown.

@@ -529,6 +529,9 @@ impl<C: Coordinator> Shard<C> {
             let batch = turn.batch.build();
             let check = turn.transaction.map_or(TransactionCheck::Nothing, |producer| producer.check);
             let transactional_producer_id = turn.transaction.map(|producer| producer.producer_id);
+            if turn.needs_flush {
+                self.options.logs.flush_next_append(self.options.led);
+            }
             match self.append(batch, check).await {
                 Ok(range) => {
                     for (record, offset) in turn.records.into_iter().zip(range.base_offset..) {
@@ -542,13 +545,6 @@ impl<C: Coordinator> Shard<C> {
                     return Err(error);
                 }
             }
-        }
-        if turn.needs_flush
-            && let Err(error) = self.options.logs.flush(self.options.led).await
-        {
-            let error = CoordinatorError::from(error);
-            self.fail(turn.waiting, error);
-            return Err(error);
         }
         self.wait_for_commit(turn.waiting);
         Ok(())

@@ -25,6 +25,7 @@ fn head_for(asked: &FetchPartition) -> FetchPartitionHead {
         diverging_epoch: is_odd.then_some((asked.last_fetched_epoch, asked.fetch_offset)),
         current_leader: (asked.current_leader_epoch > 0).then_some((1, asked.current_leader_epoch)),
         preferred_read_replica: is_odd.then_some(asked.partition),
+        flush_offset: is_odd.then_some(asked.fetch_offset),
     }
 }
 
@@ -77,6 +78,7 @@ pub fn run(data: &[u8]) {
                 assert_eq!((diverging.epoch, diverging.end_offset), head.diverging_epoch.unwrap_or((-1, -1)));
                 let leader = &partition.current_leader;
                 assert_eq!((leader.leader_id, leader.leader_epoch), head.current_leader.unwrap_or((-1, -1)));
+                assert_eq!(partition.flush_offset, head.flush_offset.unwrap_or(-1));
             }
         }
     }

@@ -158,6 +158,8 @@ pub struct LogReader {
     pub(crate) cleaned_end: AtomicI64,
     /// The first offset of the oldest open transaction, or `i64::MAX`.
     pub(crate) first_open_transaction: AtomicI64,
+    /// See [`Self::flush_offset`].
+    pub(crate) flush_offset: AtomicI64,
     /// Never locked while a file is written: data workers read them, and a disk may hang.
     pub(crate) epochs: RwLock<LeaderEpochs>,
     /// The epoch that their file had for the last record when the log was opened, before a recovery added any.
@@ -181,11 +183,24 @@ impl LogReader {
             log_end_offset: AtomicI64::new(log_end_offset.0),
             cleaned_end: AtomicI64::new(cleaned_end.min(log_end_offset).0),
             first_open_transaction: AtomicI64::new(i64::MAX),
+            flush_offset: AtomicI64::new(0),
             epochs: RwLock::new(epochs),
             stored_last_epoch: None,
             remote: RemoteState::default(),
             damage: ArcSwapOption::empty(),
         }
+    }
+
+    /// The records below this offset need a flush as soon as they are appended, whatever the topic's settings. It is 0
+    /// when a log is opened.
+    #[must_use]
+    pub fn flush_offset(&self) -> Offset {
+        Offset(self.flush_offset.load(Ordering::Acquire))
+    }
+
+    /// Raises [`Self::flush_offset`].
+    pub fn require_flush_below(&self, offset: Offset) {
+        self.flush_offset.fetch_max(offset.0, Ordering::AcqRel);
     }
 
     /// Returns the first readable offset.

@@ -342,18 +342,23 @@ impl PartitionLog {
         self.reader.segments.load().iter().rev().skip(1).any(|segment| !segment.is_durable())
     }
 
-    /// Whether the topic's configuration can require flushes at all.
+    /// Whether the next append can require a flush at all.
     #[must_use]
     pub fn may_need_flushes(&self) -> bool {
-        self.config.flush_messages < i64::MAX || self.config.flush_ms < i64::MAX
+        self.config.flush_messages < i64::MAX || self.config.flush_ms < i64::MAX || self.is_below_flush_offset()
     }
 
-    /// Whether `flush.messages` or `flush.ms` requires a flush now.
+    fn is_below_flush_offset(&self) -> bool {
+        self.recovery_point < self.reader.flush_offset()
+    }
+
+    /// Whether `flush.messages`, `flush.ms` or [`LogReader::flush_offset`] requires a flush now.
     #[must_use]
     pub fn needs_flush(&self, now_ms: i64) -> bool {
         self.unflushed_records > 0
             && (self.unflushed_records >= self.config.flush_messages
-                || now_ms.saturating_sub(self.unflushed_since_ms) >= self.config.flush_ms)
+                || now_ms.saturating_sub(self.unflushed_since_ms) >= self.config.flush_ms
+                || self.is_below_flush_offset())
     }
 
     /// Returns the work that makes all records in the log durable. Only one may be in progress at a time.

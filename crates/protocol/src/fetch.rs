@@ -9,6 +9,7 @@ use crate::wire::Writer;
 const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;
 const NODE_ENDPOINTS_FROM: i16 = 16;
+const FLUSH_OFFSET_TAG: u32 = 10_000;
 
 /// The fields of a partition that precede its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct FetchPartitionHead {
     pub current_leader: Option<(i32, i32)>,
     /// The replica from which the consumer should read instead, if there is a closer one (from version 11 on).
     pub preferred_read_replica: Option<i32>,
+    /// The offset below which a follower has to flush the records (Dohle's own field, from version 12 on).
+    pub flush_offset: Option<i64>,
 }
 
 impl FetchPartitionHead {
@@ -48,6 +51,7 @@ impl FetchPartitionHead {
             diverging_epoch: None,
             current_leader: None,
             preferred_read_replica: None,
+            flush_offset: None,
         }
     }
 }
@@ -129,8 +133,8 @@ impl FetchEncoder {
         if !self.flexible() {
             return;
         }
-        let count = u32::from(head.diverging_epoch.is_some()) + u32::from(head.current_leader.is_some());
-        writer.unsigned_varint(count);
+        let tagged = [head.diverging_epoch.is_some(), head.current_leader.is_some(), head.flush_offset.is_some()];
+        writer.unsigned_varint(tagged.into_iter().map(u32::from).sum());
         if let Some((epoch, end_offset)) = head.diverging_epoch {
             writer.tagged_field(0, |writer| {
                 writer.int32(epoch);
@@ -144,6 +148,9 @@ impl FetchEncoder {
                 writer.int32(epoch);
                 writer.unsigned_varint(0);
             });
+        }
+        if let Some(offset) = head.flush_offset {
+            writer.tagged_field(FLUSH_OFFSET_TAG, |writer| writer.int64(offset));
         }
     }
 

@@ -63,6 +63,9 @@ pub struct ShareState {
     pub start_offset: i64,
     /// The states from the start offset on, in ascending order and without overlaps. There may be gaps.
     pub state_batches: Vec<StateBatch>,
+    /// The leader epoch that the partition had at the latest write or initialization. Offsets beyond the end of that
+    /// epoch are those of lost records. `None` if Kafka's coordinator or one of version 0.2.0 has written last.
+    pub offsets_epoch: Option<LeaderEpoch>,
 }
 
 /// The stored state of a share partition without its batches.

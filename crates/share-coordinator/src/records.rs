@@ -44,6 +44,8 @@ pub(crate) struct ShareSnapshot {
     /// When this snapshot was written. Later than the other timestamp in a cold snapshot.
     pub(crate) write_timestamp_ms: i64,
     pub(crate) state_batches: StateBatches,
+    /// See [`ShareState::offsets_epoch`](crate::ShareState::offsets_epoch).
+    pub(crate) offsets_epoch: Option<LeaderEpoch>,
 }
 
 /// A change to the snapshot before it.
@@ -56,6 +58,8 @@ pub(crate) struct ShareUpdate {
     pub(crate) start_offset: i64,
     pub(crate) delivery_complete_count: i32,
     pub(crate) state_batches: StateBatches,
+    /// Replaces that of the snapshot, also if it is unknown.
+    pub(crate) offsets_epoch: Option<LeaderEpoch>,
 }
 
 /// What a record says about its share partition.
@@ -95,6 +99,7 @@ impl ShareRecord {
                 create_timestamp: snapshot.create_timestamp_ms,
                 write_timestamp: snapshot.write_timestamp_ms,
                 state_batches: converted!(snapshot.state_batches.as_slice(), share_snapshot_value::StateBatch),
+                offsets_epoch: snapshot.offsets_epoch.map_or(-1, |epoch| epoch.0),
             }
             .encode(value, VERSION),
             RecordValue::Update(update) => ShareUpdateValue {
@@ -103,6 +108,7 @@ impl ShareRecord {
                 start_offset: update.start_offset,
                 delivery_complete_count: update.delivery_complete_count,
                 state_batches: converted!(update.state_batches.as_slice(), share_update_value::StateBatch),
+                offsets_epoch: update.offsets_epoch.map_or(-1, |epoch| epoch.0),
             }
             .encode(value, VERSION),
             RecordValue::Tombstone => return false,
@@ -144,6 +150,7 @@ fn snapshot(value: ShareSnapshotValue) -> ShareSnapshot {
         create_timestamp_ms: value.create_timestamp,
         write_timestamp_ms: value.write_timestamp,
         state_batches: StateBatches::combined(converted!(value.state_batches, StateBatch), value.start_offset),
+        offsets_epoch: (value.offsets_epoch >= 0).then_some(LeaderEpoch(value.offsets_epoch)),
     }
 }
 
@@ -154,5 +161,6 @@ fn update(value: ShareUpdateValue) -> ShareUpdate {
         start_offset: value.start_offset,
         delivery_complete_count: value.delivery_complete_count,
         state_batches: StateBatches::combined(converted!(value.state_batches, StateBatch), value.start_offset),
+        offsets_epoch: (value.offsets_epoch >= 0).then_some(LeaderEpoch(value.offsets_epoch)),
     }
 }

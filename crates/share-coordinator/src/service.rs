@@ -150,7 +150,7 @@ impl ShareCoordinator {
     ) -> StateFuture<T> {
         let partition = self.partition_for(&key);
         let reply = self.0.runtime.request(partition, |responder| ShareRequest::Operate(key, operation(responder)));
-        StateFuture { reply, action }
+        StateFuture { reply, action, map: |output| output }
     }
 }
 
@@ -161,13 +161,22 @@ pub struct StateFuture<T> {
     reply: ReplyFuture<Result<T, ShareStateError>>,
     /// What the operation does, for the message of an error.
     action: &'static str,
+    map: fn(T) -> T,
+}
+
+impl<T> StateFuture<T> {
+    /// Passes the output of a successful operation through `map`.
+    pub fn map_output(self, map: fn(T) -> T) -> Self {
+        Self { map, ..self }
+    }
 }
 
 impl<T> Future for StateFuture<T> {
     type Output = Result<T, ShareStateError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { reply, action } = self.get_mut();
-        Pin::new(reply).poll(context).map(|reply| reply.map_err(|error| ShareStateError::unable_to(action, error))?)
+        let Self { reply, action, map } = self.get_mut();
+        let reply = Pin::new(reply).poll(context);
+        reply.map(|reply| reply.map_err(|error| ShareStateError::unable_to(action, error))?.map(*map))
     }
 }

@@ -136,7 +136,8 @@ impl ShareShard {
         if earlier.is_none() && !memory.try_take(Growth::Joining, key_bytes(key)) {
             return Err(ShareStateError::NO_MEMORY);
         }
-        Ok(((), Some(RecordValue::Snapshot(StoredState::initial_snapshot(earlier, state, now_ms)))))
+        let snapshot = StoredState::initial_snapshot(earlier, state, self.leader_epoch(key), now_ms);
+        Ok(((), Some(RecordValue::Snapshot(snapshot))))
     }
 
     fn read(&self, key: &SharePartitionKey, leader_epoch: LeaderEpoch, now_ms: i64) -> Decision<ShareState> {
@@ -160,7 +161,7 @@ impl ShareShard {
         if update.state_batches.iter().any(|batch| batch.is_empty()) {
             return Err(ShareStateError::EMPTY_BATCH);
         }
-        Ok(((), Some(self.record_for(state, state.update_for_write(update), now_ms))))
+        Ok(((), Some(self.record_for(state, state.update_for_write(update, self.leader_epoch(key)), now_ms))))
     }
 
     fn delete(&self, key: &SharePartitionKey) -> Decision<()> {
@@ -177,6 +178,10 @@ impl ShareShard {
 
     fn record_for(&self, state: &StoredState, update: ShareUpdate, now_ms: i64) -> RecordValue {
         state.record_for(update, self.config.updates_per_snapshot, now_ms)
+    }
+
+    fn leader_epoch(&self, key: &SharePartitionKey) -> Option<LeaderEpoch> {
+        self.topics.leader_epoch(key.topic_id(), key.partition())
     }
 
     fn check_exists(&self, key: &SharePartitionKey) -> Result<(), ShareStateError> {
@@ -199,8 +204,7 @@ impl ShareShard {
             let truncations = truncations.get(&(key.topic_id(), key.partition()));
             if let Some(mut snapshot) = truncations.and_then(|it| state.truncated_snapshot(it, now.wall_ms)) {
                 // This fences a leader that has yet to learn of the truncation, and would write its start offset back.
-                let leader_epoch = self.topics.leader_epoch(key.topic_id(), key.partition());
-                snapshot.leader_epoch = leader_epoch.unwrap_or_default().max(snapshot.leader_epoch);
+                snapshot.leader_epoch = self.leader_epoch(key).unwrap_or_default().max(snapshot.leader_epoch);
                 self.unapplied.insert(key.clone());
                 effects.allow_split();
                 effects.append(ShareRecord { key: key.clone(), value: RecordValue::Snapshot(snapshot) });

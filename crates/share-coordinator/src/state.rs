@@ -62,8 +62,8 @@ impl StoredState {
     }
 
     pub(crate) fn share_state(&self) -> ShareState {
-        let ShareSnapshot { state_epoch, start_offset, ref state_batches, .. } = self.current;
-        ShareState { state_epoch, start_offset, state_batches: state_batches.as_slice().to_vec() }
+        let ShareSnapshot { state_epoch, start_offset, ref state_batches, offsets_epoch, .. } = self.current;
+        ShareState { state_epoch, start_offset, state_batches: state_batches.as_slice().to_vec(), offsets_epoch }
     }
 
     pub(crate) fn summary(&self) -> StateSummary {
@@ -79,8 +79,19 @@ impl StoredState {
         if state_epoch < self.current.state_epoch { Err(ShareStateError::FENCED_STATE_EPOCH) } else { Ok(()) }
     }
 
-    /// The snapshot that replaces `earlier`, or begins a share partition.
-    pub(crate) fn initial_snapshot(earlier: Option<&Self>, state: InitialState, now_ms: i64) -> ShareSnapshot {
+    /// The latest leader epoch that the partition is known to have. `in_metadata` may lag.
+    fn known_epoch(&self, in_metadata: Option<LeaderEpoch>) -> Option<LeaderEpoch> {
+        in_metadata.max(Some(self.leader_epoch_max)).max(self.current.offsets_epoch)
+    }
+
+    /// The snapshot that replaces `earlier`, or begins a share partition. `in_metadata` is the partition's leader
+    /// epoch.
+    pub(crate) fn initial_snapshot(
+        earlier: Option<&Self>,
+        state: InitialState,
+        in_metadata: Option<LeaderEpoch>,
+        now_ms: i64,
+    ) -> ShareSnapshot {
         let has_start_offset = state.start_offset != UNINITIALIZED_START_OFFSET;
         ShareSnapshot {
             snapshot_epoch: earlier.map_or(0, Self::next_snapshot_epoch),
@@ -91,6 +102,7 @@ impl StoredState {
             create_timestamp_ms: now_ms,
             write_timestamp_ms: now_ms,
             state_batches: StateBatches::default(),
+            offsets_epoch: earlier.map_or(in_metadata, |earlier| earlier.known_epoch(in_metadata)),
         }
     }
 
@@ -103,12 +115,13 @@ impl StoredState {
             start_offset: self.current.start_offset,
             delivery_complete_count: self.current.delivery_complete_count,
             state_batches: StateBatches::default(),
+            offsets_epoch: self.current.offsets_epoch,
         })
     }
 
     /// The update for a write. A write that arrives late lowers neither the start offset nor the delivery complete
-    /// count.
-    pub(crate) fn update_for_write(&self, write: StateUpdate) -> ShareUpdate {
+    /// count. `in_metadata` is the partition's leader epoch, which Kafka's leaders do not send once it has risen.
+    pub(crate) fn update_for_write(&self, write: StateUpdate, in_metadata: Option<LeaderEpoch>) -> ShareUpdate {
         let current = &self.current;
         let start_offset = write.start_offset.max(current.start_offset);
         ShareUpdate {
@@ -121,6 +134,7 @@ impl StoredState {
                 Ordering::Greater => write.delivery_complete_count,
             },
             state_batches: StateBatches::combined(write.state_batches, start_offset),
+            offsets_epoch: self.known_epoch(in_metadata).max(Some(write.leader_epoch)),
         }
     }
 
@@ -190,5 +204,6 @@ fn merge(snapshot: &mut ShareSnapshot, update: &ShareUpdate) {
         snapshot.leader_epoch = update.leader_epoch;
     }
     snapshot.delivery_complete_count = update.delivery_complete_count;
+    snapshot.offsets_epoch = update.offsets_epoch;
     snapshot.state_batches.update(&update.state_batches, snapshot.start_offset);
 }

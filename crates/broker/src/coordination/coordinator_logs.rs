@@ -214,10 +214,12 @@ impl PartitionLogs for CoordinatorLogs {
         })
     }
 
-    fn flush(&self, led: LedPartition) -> BoxFuture<'_, Result<(), LogAccessError>> {
-        Box::pin(async move {
-            self.led_partition(led)?.flush().await.map_err(|error| LogAccessError::Storage(error.to_string()))
-        })
+    fn flush_next_append(&self, led: LedPartition) {
+        // Otherwise the append fails.
+        if let Ok(partition) = self.led_partition(led) {
+            let reader = partition.reader();
+            reader.require_flush_below(reader.log_end_offset().plus(1));
+        }
     }
 
     fn led_since(&self, partition: i32) -> Option<i32> {

@@ -124,7 +124,7 @@ impl ShareStatePersister {
         key: &SharePartitionKey,
         leader_epoch: LeaderEpoch,
     ) -> Result<ShareState, ShareStateError> {
-        self.0.persist(&self.0.reads, key, StateRead(leader_epoch)).await
+        self.0.persist(&self.0.reads, key, StateRead::new(leader_epoch)).await
     }
 
     /// Changes the state. Returns once the change is committed.

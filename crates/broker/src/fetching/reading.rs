@@ -476,6 +476,10 @@ impl FetchOperation {
             Ok(slice) => {
                 result.is_urgent |= slice.size_bytes > 0 && slice.more_follows;
                 result.records = Some(slice).filter(|slice| slice.size_bytes > 0);
+                if self.limits.follower.is_some() {
+                    // It is raised before the append, so it must be read after the records.
+                    result.head.flush_offset = Some(reader.flush_offset().0).filter(|end| *end > offset.0);
+                }
             }
             Err(ReadError::NotInMemory) => result.is_unread = true,
             Err(ReadError::Remote(RemoteError::Downloading)) => result.is_downloading = true,

@@ -101,8 +101,8 @@ impl Worker {
         Self { group, id, epoch: 0, topic_id: None, partition: 0 }
     }
 
-    /// Sends a heartbeat, and accepts the jobs of one fetch. Returns the offset of the last one.
-    async fn work(&mut self, site: &Site<'_>) -> Answer<Option<i64>> {
+    /// Sends a heartbeat, and accepts the jobs of one fetch. Returns their offsets.
+    async fn work(&mut self, site: &Site<'_>) -> Answer<Vec<i64>> {
         let beat = async |client: &mut Client| client.share_heartbeat(self.group, (&self.id, self.epoch), JOBS).await;
         let answer = site.ask(Role::GroupCoordinator(self.group), beat).await;
         if let Err(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound) = answer {
@@ -113,7 +113,7 @@ impl Worker {
         if let Some(assignment) = response.assignment {
             self.topic_id = assignment.topic_partitions.first().map(|topic| topic.topic_id);
         }
-        let Some(topic_id) = self.topic_id else { return Ok(None) };
+        let Some(topic_id) = self.topic_id else { return Ok(Vec::new()) };
         let mut session = ShareSession::new(self.group, &self.id, topic_id, self.partition);
         site.ask(Role::Leader(JOBS, self.partition), async |leader| {
             let jobs = match session.fetch(leader, 300).await? {
@@ -122,7 +122,7 @@ impl Worker {
             };
             let accepted: Vec<_> = jobs.iter().map(|job| (job.offset, ACCEPT)).collect();
             let answer = if jobs.is_empty() { Ok(()) } else { session.acknowledge(leader, &accepted).await? };
-            Ok(answer.map(|()| jobs.last().map(|job| job.offset)))
+            Ok(answer.map(|()| jobs.iter().map(|job| job.offset).collect()))
         })
         .await
     }
@@ -217,7 +217,7 @@ pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
     until(async || {
         site.write((JOBS, 0), &["job"]).await;
         match worker.work(site).await {
-            Ok(Some(offset)) if offset >= end => Ok(()),
+            Ok(offsets) if offsets.last() >= Some(&end) => Ok(()),
             other => Err(format!("the queue {group} gets no new job: {other:?}")),
         }
     })
@@ -228,10 +228,20 @@ pub(crate) async fn wait_for_new_job(site: &Site<'_>, group: &'static str) {
 pub(crate) async fn wait_for_job(site: &Site<'_>, group: &'static str, partition: i32, offset: i64) {
     let mut worker = Worker { partition, ..Worker::new(site, group) };
     until(async || match worker.work(site).await {
-        Ok(Some(last)) if last == offset => Ok(()),
+        Ok(offsets) if offsets.last() == Some(&offset) => Ok(()),
         other => Err(other),
     })
     .await;
+}
+
+/// The offset of the first job that a new member of a share group gets.
+pub(crate) async fn first_job(site: &Site<'_>, group: &'static str) -> i64 {
+    let mut worker = Worker::new(site, group);
+    until(async || match worker.work(site).await {
+        Ok(offsets) if !offsets.is_empty() => Ok(offsets[0]),
+        other => Err(other),
+    })
+    .await
 }
 
 /// Checks that all applications go on. Must be called when all nodes work.

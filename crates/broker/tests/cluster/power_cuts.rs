@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use dohle_protocol::ErrorCode;
+use tokio::join;
 
-use crate::billing::{JOBS, end_of, persist, wait_for_job, wait_for_new_job};
+use crate::billing::{JOBS, end_of, first_job, persist, wait_for_job, wait_for_new_job};
 use crate::client::Client;
 use crate::finding::Role;
-use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until};
+use crate::site::{Answer, Layout, ONE, Partition, Site, THREE, simulate_one, until, wait_for};
 use crate::slow_disks::Pace;
 use crate::transactional::{Producer, Versions};
 
@@ -277,41 +278,82 @@ fn new_queue_keeps_its_waiting_jobs_in_a_power_cut() {
     });
 }
 
+/// Loses all jobs, and writes three new ones. The group has to get the first of them from a later leadership.
+async fn assert_new_jobs_arrive_after_a_loss(site: &Site<'_>, group: &'static str) {
+    lose_from(site, (JOBS, 0), 0).await;
+    site.write((JOBS, 0), &["new"; 3]).await;
+    site.stop(1).await;
+    site.start(1).await;
+    assert_eq!(first_job(site, group).await, 0);
+}
+
 #[test]
-fn power_cut_leaves_the_log_no_shorter_than_the_start_offset_of_a_new_queue() {
+fn queue_that_was_reset_to_the_end_gets_the_jobs_that_replace_lost_ones() {
     simulate_one(10, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
-        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
-            for _ in 0..10 {
-                site.write((JOBS, 0), &["earlier"]).await;
-            }
-            let start_offset_min = end_of(site, (JOBS, 0)).await;
-            wait_for_new_job(site, group).await;
-            site.kill(1);
-            site.world().disk(1).power_loss();
-            site.start(1).await;
-            assert!(end_of(site, (JOBS, 0)).await >= start_offset_min, "{group}");
-        }
+        site.write((JOBS, 0), &["lost"; 2]).await;
+        let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
+        until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
+        assert_new_jobs_arrive_after_a_loss(site, "printing").await;
     });
 }
 
 #[test]
-fn power_cut_leaves_a_purged_log_no_shorter_than_the_start_offset_of_a_new_queue() {
+fn queue_gets_the_jobs_that_replace_lost_ones_after_a_second_change_of_the_leader() {
     simulate_one(15, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;
         let earliest = [("share.auto.offset.reset", "earliest")];
-        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
-            site.ask_any(async |client| client.configure_group(group, &earliest).await).await.unwrap();
-            for _ in 0..10 {
-                site.write((JOBS, 0), &["purged"]).await;
-            }
-            let start_offset = end_of(site, (JOBS, 0)).await;
-            site.delete_records((JOBS, 0), start_offset).await.unwrap();
-            wait_for_new_job(site, group).await;
-            site.kill(1);
-            site.world().disk(1).power_loss();
+        site.ask_any(async |client| client.configure_group("printing", &earliest).await).await.unwrap();
+        site.write((JOBS, 0), &["lost"; 2]).await;
+        wait_for_job(site, "printing", 0, 1).await;
+        assert_new_jobs_arrive_after_a_loss(site, "printing").await;
+    });
+}
+
+#[test]
+fn reset_to_the_end_outlasts_changes_of_the_leader() {
+    simulate_one(16, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        for end in 1..=2 {
+            site.stop(1).await;
             site.start(1).await;
-            assert!(end_of(site, (JOBS, 0)).await >= start_offset, "{group}");
+            site.write((JOBS, 0), &["skipped"]).await;
+            let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, end).await;
+            until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
+        }
+        for _ in 0..2 {
+            site.stop(1).await;
+            site.start(1).await;
+            site.write((JOBS, 0), &["new"]).await;
+        }
+        assert_eq!(first_job(site, "printing").await, 2);
+    });
+}
+
+#[test]
+fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
+    const SHARE_STATE: Partition = ("__share_group_state", 0);
+    simulate_one(17, THREE, async |site| {
+        site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
+        // A power cut leaves unsynced writes intact now and then.
+        for group in ["printing", "mailing", "shipping", "packing", "sorting"] {
+            wait_for_new_job(site, "earlier").await;
+            site.place(SHARE_STATE, &[3, 2, 1]).await;
+            site.wait_until_in_sync(SHARE_STATE).await;
+            wait_for_new_job(site, group).await;
+            site.write((JOBS, 0), &["waiting"]).await;
+            let waiting = end_of(site, (JOBS, 0)).await - 1;
+            // The coordinator's broker is fenced first, and returns last.
+            site.kill(3);
+            site.world().disk(3).power_loss();
+            wait_for(async || until(async || site.placement(SHARE_STATE).await).await, |it| it.leader_id != 3).await;
+            for node in [1, 2] {
+                site.kill(node);
+                site.world().disk(node).power_loss();
+            }
+            join!(site.start(1), site.start(2));
+            wait_for_job(site, group, 0, waiting).await;
+            site.start(3).await;
         }
     });
 }

@@ -215,6 +215,7 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
         assert_eq!(response.results[0].partitions[0].error_code, 0);
         let partitions = vec![write_share_group_state_request::PartitionData {
             state_epoch,
+            // No leader has such an epoch, so the stored one of the offsets tells nothing.
             leader_epoch: i32::MAX,
             state_batches: vec![StateBatch { first_offset: 0, last_offset, delivery_state: 2, delivery_count: 1 }],
             ..Default::default()

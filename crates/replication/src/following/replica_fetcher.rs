@@ -581,6 +581,9 @@ impl FetcherTask {
                     Ok(records) => records,
                     Err(next) => return next,
                 };
+                if answer.flush_offset > 0 {
+                    partition.reader().require_flush_below(Offset(answer.flush_offset));
+                }
                 let fetched = FetchedRecords { leader_epoch: epoch, offset: position.offset, sent_at, records, bounds };
                 match position.destination {
                     Destination::Resync => {

@@ -1,4 +1,5 @@
-//! When the records of a partition are on disk, if its topic asks for that (`flush.messages`, `flush.ms`).
+//! When the records of a partition are on disk, if its topic (`flush.messages`, `flush.ms`) or a coordinator asks for
+//! that.
 //!
 //! Which records still have to be flushed depends on the log, not on the role of this broker: records that a follower
 //! has copied must be flushed before they count as replicated, and also before a leader commits them if this broker

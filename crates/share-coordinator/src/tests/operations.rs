@@ -25,7 +25,8 @@ async fn next_coordinator_has_the_written_state() {
     broker.take_over().await;
     let state_batches = vec![batch(3, 7, AVAILABLE, 1), batch(8, 9, ACKNOWLEDGED, 2)];
     let state = broker.coordinator.read(key(0), LeaderEpoch(4)).await;
-    assert_eq!(state, Ok(ShareState { state_epoch: 1, start_offset: 3, state_batches }));
+    let offsets_epoch = Some(LeaderEpoch(1));
+    assert_eq!(state, Ok(ShareState { state_epoch: 1, start_offset: 3, state_batches, offsets_epoch }));
     let summary =
         StateSummary { state_epoch: 1, leader_epoch: LeaderEpoch(4), start_offset: 3, delivery_complete_count: 2 };
     assert_eq!(broker.coordinator.read_summary(key(0)).await, Ok(summary));
@@ -111,7 +112,8 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
     let earlier = InitialState { state_epoch: 1, start_offset: 0 };
     assert_eq!(coordinator.initialize(key(0), earlier).await, Err(ShareStateError::FENCED_STATE_EPOCH));
     let state = coordinator.read(key(0), LeaderEpoch(0)).await;
-    assert_eq!(state, Ok(ShareState { state_epoch: 2, start_offset: 4, state_batches: Vec::new() }));
+    let offsets_epoch = Some(LeaderEpoch(1));
+    assert_eq!(state, Ok(ShareState { state_epoch: 2, start_offset: 4, state_batches: Vec::new(), offsets_epoch }));
 }
 
 #[tokio::test(start_paused = true)]

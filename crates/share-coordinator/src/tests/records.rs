@@ -35,6 +35,7 @@ fn update(leader_epoch: i32, start_offset: i64, batch: StateBatch) -> RecordValu
         start_offset,
         delivery_complete_count: -1,
         state_batches: StateBatches::combined(vec![batch], start_offset),
+        offsets_epoch: None,
     })
 }
 
@@ -49,6 +50,7 @@ fn records_are_encoded_as_by_kafka() {
         create_timestamp_ms: 6,
         write_timestamp_ms: 7,
         state_batches: StateBatches::combined(vec![batch(8, 9, ACKNOWLEDGED, 1)], 4),
+        offsets_epoch: None,
     };
     for (value, kind, expected) in [
         (RecordValue::Snapshot(snapshot), "0000", Some(SNAPSHOT)),

@@ -96,7 +96,8 @@ fn outcomes(state: Option<&Model>, operation: &Operation) -> Vec<(Answer, Option
             next.leader_epoch = leader_epoch;
             next.former_leader_epoch = model.former_leader_epoch.max(leader_epoch);
             let (state_epoch, start_offset) = (model.state_epoch, model.start_offset);
-            (Ok(Some(ShareState { state_epoch, start_offset, state_batches: model.offsets.batches() })), Some(next))
+            let state_batches = model.offsets.batches();
+            (Ok(Some(ShareState { state_epoch, start_offset, state_batches, offsets_epoch: None })), Some(next))
         }
     });
     outcomes
@@ -122,7 +123,11 @@ fn start(broker: &Broker, index: usize, operation: Operation) -> BoxFuture<'stat
     let (coordinator, key) = (&broker.coordinator, key(i32::try_from(index).unwrap()));
     let done = match operation {
         Operation::Read(epoch) => {
-            return coordinator.read(key, epoch).map(|it| it.map(Some).map_err(|error| error.code)).boxed();
+            let as_with_kafka = |state| Some(ShareState { offsets_epoch: None, ..state });
+            return coordinator
+                .read(key, epoch)
+                .map(move |it| it.map(as_with_kafka).map_err(|error| error.code))
+                .boxed();
         }
         Operation::Initialize(initial) => coordinator.initialize(key, initial),
         Operation::Write(update) => coordinator.write(key, update),

@@ -283,7 +283,12 @@ mod tests {
                 delivery_count: 1,
             };
             let state_batches = batches.iter().map(batch).collect();
-            Position::of_share_state(&ShareState { state_epoch: 1, start_offset: 5, state_batches })
+            Position::of_share_state(&ShareState {
+                state_epoch: 1,
+                start_offset: 5,
+                state_batches,
+                offsets_epoch: None,
+            })
         };
         assert_eq!(position(&[(5, 6, 2), (7, 7, 4), (9, 11, 2)]), Position::At { offset: 8, finished: 3 });
         assert_eq!(position(&[(5, 5, 3), (6, 7, 2), (8, 8, 0)]), Position::At { offset: 5, finished: 2 });

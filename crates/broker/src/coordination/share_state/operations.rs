@@ -66,9 +66,19 @@ macro_rules! no_output {
     };
 }
 
-/// Reads the state for the leader with this epoch.
+/// Reads the state for a leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StateRead(pub(crate) LeaderEpoch);
+pub(crate) struct StateRead {
+    leader_epoch: LeaderEpoch,
+    /// Kafka's brokers do not ask for it, and so get exactly Kafka's response.
+    wants_offsets_epoch: bool,
+}
+
+impl StateRead {
+    pub(crate) fn new(leader_epoch: LeaderEpoch) -> Self {
+        Self { leader_epoch, wants_offsets_epoch: true }
+    }
+}
 
 /// Deletes the state.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +111,8 @@ impl StateOperation for StateRead {
     type Output = ShareState;
 
     fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<ShareState> {
-        coordinator.read(key, self.0)
+        let read = coordinator.read(key, self.leader_epoch);
+        if self.wants_offsets_epoch { read } else { read.map_output(|it| ShareState { offsets_epoch: None, ..it }) }
     }
 
     fn output_without_state() -> ShareState {
@@ -109,12 +120,12 @@ impl StateOperation for StateRead {
     }
 
     fn into_data(self) -> PartitionData<Self> {
-        let Self(leader_epoch) = self;
-        read_share_group_state_request::PartitionData { leader_epoch: leader_epoch.0, ..Default::default() }
+        let Self { leader_epoch: LeaderEpoch(leader_epoch), wants_offsets_epoch } = self;
+        read_share_group_state_request::PartitionData { leader_epoch, wants_offsets_epoch, ..Default::default() }
     }
 
     fn from_data(data: PartitionData<Self>) -> Self {
-        Self(LeaderEpoch(data.leader_epoch))
+        Self { leader_epoch: LeaderEpoch(data.leader_epoch), wants_offsets_epoch: data.wants_offsets_epoch }
     }
 
     fn output_to_result(state: ShareState) -> PartitionResult<Self> {
@@ -122,6 +133,7 @@ impl StateOperation for StateRead {
             state_epoch: state.state_epoch,
             start_offset: state.start_offset,
             state_batches: converted!(state.state_batches, read_share_group_state_response::StateBatch),
+            offsets_epoch: state.offsets_epoch.map_or(-1, |epoch| epoch.0),
             ..Default::default()
         }
     }
@@ -131,6 +143,7 @@ impl StateOperation for StateRead {
             state_epoch: result.state_epoch,
             start_offset: result.start_offset,
             state_batches: converted!(result.state_batches, StateBatch),
+            offsets_epoch: (result.offsets_epoch >= 0).then_some(LeaderEpoch(result.offsets_epoch)),
         }
     }
 }

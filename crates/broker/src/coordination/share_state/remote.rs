@@ -134,13 +134,15 @@ mod tests {
 
     fn read(group_id: &str, topic: u8, partition: i32, leader_epoch: i32) -> (SharePartitionKey, StateRead) {
         let key = SharePartitionKey::new(group_id, TopicId(Uuid([topic; 16])), PartitionIndex(partition));
-        (key, StateRead(LeaderEpoch(leader_epoch)))
+        (key, StateRead::new(LeaderEpoch(leader_epoch)))
     }
 
     /// A state that tells which call it answers. The epoch 0 is fenced.
     fn state_for(leader_epoch: i32) -> Result<ShareState, ShareStateError> {
         let batch = StateBatch { first_offset: 7, last_offset: 9, delivery_state: 2, delivery_count: 1 };
-        let state = ShareState { state_epoch: leader_epoch, start_offset: 5, state_batches: vec![batch] };
+        let offsets_epoch = Some(LeaderEpoch(2));
+        let state =
+            ShareState { state_epoch: leader_epoch, start_offset: 5, state_batches: vec![batch], offsets_epoch };
         if leader_epoch == 0 { Err(FENCED) } else { Ok(state) }
     }
 

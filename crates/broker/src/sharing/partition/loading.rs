@@ -58,7 +58,7 @@ impl SharePartition {
             }
             let fenced = persister.read(key, leader_epoch).await.map_err(failed)?;
             // Until now, the earlier leader could still write.
-            if fenced == stored {
+            if fenced == (ShareState { offsets_epoch: fenced.offsets_epoch, ..stored.clone() }) {
                 break window;
             }
             (stored, read_in) = (fenced, leader_epoch);
@@ -66,7 +66,7 @@ impl SharePartition {
         let settings = self.state.lock().settings;
         let mut window = match window {
             Some(window) => window,
-            None => Window::new(self.first_start_offset(settings.auto_offset_reset, latest).await?),
+            None => Window::new(self.reset_offset(settings.auto_offset_reset, latest).await?),
         };
         // Within one leadership, a window has lasted until its pauses were over.
         if delivered_in.is_some() {
@@ -116,7 +116,9 @@ impl SharePartition {
         let Some(start_offset) = start_offset else { return Ok((None, false)) };
         let mut window = Window::restore(start_offset, &batches, &settings);
         let reached = StateBatch::end_of(start_offset, &batches);
-        let Some(first_new) = self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty())) else {
+        let by_deliveries = self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty()));
+        let by_offsets_epoch = self.earlier_epoch_end(stored.offsets_epoch).filter(|end| reached > *end);
+        let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
             return Ok((Some(window), false));
         };
         tracing::warn!(
@@ -140,7 +142,14 @@ impl SharePartition {
         Some(refusal(error).code).filter(|code| *code != ErrorCode::CoordinatorNotAvailable)
     }
 
+    /// Where the log has left `epoch`, if that is the epoch of an earlier leadership.
+    fn earlier_epoch_end(&self, epoch: Option<LeaderEpoch>) -> Option<Offset> {
+        let epoch = epoch.filter(|epoch| *epoch < self.leading_since)?;
+        self.log.end_offset_for_epoch(epoch).map(|(_, end)| end)
+    }
+
     /// The offset from which on the log has other records than the group knows, if it was shortened below `reached`.
+    /// This needs only what Kafka's coordinator stores, and misses a loss before the last change of the leader.
     /// `delivered_in` is the epoch of the stored deliveries, if they are those of an earlier leadership. Without any,
     /// an operator may have set the offset at any time.
     fn first_new_offset(&self, reached: Offset, delivered_in: Option<LeaderEpoch>) -> Option<Offset> {
@@ -156,17 +165,6 @@ impl SharePartition {
             Some(epoch) => end_of(epoch).filter(|_| reached > inherited_end),
             None => (reached > reader.log_end_offset()).then_some(inherited_end),
         }
-    }
-
-    /// Returns the offset at which a new share partition begins, once the records before it are on disk. If a power cut
-    /// took them and left the start offset, the group would skip the records that get their offsets.
-    async fn first_start_offset(&self, policy: OffsetReset, latest: Offset) -> Result<Offset, ErrorCode> {
-        let offset = self.reset_offset(policy, latest).await?;
-        // The log start offset is no limit, because a power cut may also undo the deletion that has raised it.
-        if offset > Offset(0) {
-            self.log.flush().await.map_err(|_| ErrorCode::KafkaStorageError)?;
-        }
-        Ok(offset)
     }
 
     /// Applies `share.auto.offset.reset`.
