@@ -330,9 +330,32 @@ fn reset_to_the_end_outlasts_changes_of_the_leader() {
     });
 }
 
+const SHARE_STATE: Partition = ("__share_group_state", 0);
+
+#[test]
+fn replica_that_catches_up_with_restarted_ones_has_a_reset_on_disk() {
+    simulate_one(18, THREE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        wait_for_new_job(site, "earlier").await;
+        // A power cut leaves unsynced writes intact now and then.
+        for round in 0..12 {
+            site.stop(3).await;
+            let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, round % 2).await;
+            until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
+            let count = site.stored_batches(1, SHARE_STATE).len();
+            join!(site.stop(1), site.stop(2));
+            site.start_all().await;
+            site.wait_until_in_sync(SHARE_STATE).await;
+            site.kill(3);
+            site.world().disk(3).power_loss();
+            assert!(site.stored_batches(3, SHARE_STATE).len() >= count, "round {round}");
+            site.start(3).await;
+        }
+    });
+}
+
 #[test]
 fn all_replicas_have_the_first_start_offset_of_a_queue_on_disk() {
-    const SHARE_STATE: Partition = ("__share_group_state", 0);
     simulate_one(17, THREE, async |site| {
         site.create_topic(JOBS, 1, &[("flush.messages", "1")]).await;
         // A power cut leaves unsynced writes intact now and then.

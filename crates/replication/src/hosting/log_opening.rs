@@ -311,6 +311,10 @@ impl ReplicaManager {
             }
             StartError::Log { topic_partition: topic_partition.clone(), source }
         })?;
+        if topic_partition.topic.is_internal() {
+            // The log does not tell which records its coordinator wanted on all disks, and a follower may lack them.
+            log.reader().require_flush_below(log.reader().log_end_offset());
+        }
         let has_unsynced_segments = log.has_unsynced_segments();
         let lacks_flush = log.may_need_flushes() && log.recovery_point() < log.reader().log_end_offset();
         let partition = Partition::new(
