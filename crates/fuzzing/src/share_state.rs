@@ -83,6 +83,7 @@ async fn play(data: Bytes) {
             let update = StateUpdate {
                 state_epoch: i32::MAX,
                 leader_epoch: LEADER_EPOCH,
+                is_epoch_current: true,
                 start_offset: first_offset,
                 delivery_complete_count: 0,
                 state_batches: vec![StateBatch { first_offset, last_offset, delivery_state: 2, delivery_count: 2 }],

@@ -558,6 +558,13 @@ impl Partition {
         })
     }
 
+    /// Where the log has left `epoch`, if this broker leads, and that is the epoch of an earlier leadership.
+    #[must_use]
+    pub fn end_of_earlier_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.leading_since().filter(|since| epoch < *since)?;
+        self.end_offset_for_epoch(epoch).map(|(_, end)| end)
+    }
+
     /// Whether the high watermark has yet to reach the records of the leaders before `leader_epoch`. Until then, it may
     /// be lower than one that clients have seen (KIP-207).
     #[must_use]

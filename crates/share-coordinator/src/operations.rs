@@ -7,6 +7,7 @@ use dohle_model::LeaderEpoch;
 use dohle_protocol::ErrorCode;
 
 use crate::StateBatch;
+use crate::batches::StateBatches;
 
 /// The start offset of a share partition whose leader has yet to choose one, by the group's `share.auto.offset.reset`.
 pub const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -29,6 +30,8 @@ pub struct StateUpdate {
     pub state_epoch: i32,
     /// The epoch with which the leader has read the state, or a later one.
     pub leader_epoch: LeaderEpoch,
+    /// Whether `leader_epoch` is the latest epoch of this leadership. Kafka's leaders keep the one of their first read.
+    pub is_epoch_current: bool,
     /// The first offset whose delivery is not complete. The stored start offset never decreases.
     pub start_offset: i64,
     /// How many offsets from `start_offset` on are acknowledged or archived. The stored count does not decrease while
@@ -47,6 +50,7 @@ impl StateUpdate {
         Self {
             state_epoch,
             leader_epoch,
+            is_epoch_current: true,
             start_offset: UNINITIALIZED_START_OFFSET,
             delivery_complete_count: delivery_complete_count.unwrap_or(UNINITIALIZED_DELIVERY_COMPLETE_COUNT),
             state_batches: Vec::new(),
@@ -63,9 +67,23 @@ pub struct ShareState {
     pub start_offset: i64,
     /// The states from the start offset on, in ascending order and without overlaps. There may be gaps.
     pub state_batches: Vec<StateBatch>,
-    /// The leader epoch that the partition had at the latest write or initialization. Offsets beyond the end of that
-    /// epoch are those of lost records. `None` if Kafka's coordinator or one of version 0.2.0 has written last.
+    /// The leader epoch of the latest write or initialization. Offsets beyond the end of that epoch are those of lost
+    /// records. `None` if Kafka's coordinator or one of version 0.2.0 has written last.
     pub offsets_epoch: Option<LeaderEpoch>,
+}
+
+impl ShareState {
+    /// Removes the offsets from `end` on. If there were any, returns how many of the others from the start offset on are
+    /// acknowledged or archived.
+    pub fn truncate(&mut self, end: i64) -> Option<i32> {
+        if self.start_offset <= end && self.state_batches.last().is_none_or(|last| last.last_offset < end) {
+            return None;
+        }
+        let mut batches = StateBatches::combined(std::mem::take(&mut self.state_batches), self.start_offset);
+        batches.remove_from(end);
+        (self.start_offset, self.state_batches) = (self.start_offset.min(end), batches.as_slice().to_vec());
+        Some(batches.complete_count())
+    }
 }
 
 /// The stored state of a share partition without its batches.
@@ -80,6 +98,8 @@ pub struct StateSummary {
     /// How many offsets from the start offset on are acknowledged or archived, or
     /// [`UNINITIALIZED_DELIVERY_COMPLETE_COUNT`].
     pub delivery_complete_count: i32,
+    /// See [`ShareState::offsets_epoch`].
+    pub offsets_epoch: Option<LeaderEpoch>,
 }
 
 impl StateSummary {
@@ -89,6 +109,7 @@ impl StateSummary {
         leader_epoch: LeaderEpoch(0),
         start_offset: UNINITIALIZED_START_OFFSET,
         delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
+        offsets_epoch: None,
     };
 }
 

@@ -67,8 +67,9 @@ impl StoredState {
     }
 
     pub(crate) fn summary(&self) -> StateSummary {
-        let ShareSnapshot { state_epoch, leader_epoch, start_offset, delivery_complete_count, .. } = self.current;
-        StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count }
+        let ShareSnapshot { state_epoch, leader_epoch, start_offset, delivery_complete_count, offsets_epoch, .. } =
+            self.current;
+        StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count, offsets_epoch }
     }
 
     pub(crate) fn check_leader_epoch(&self, leader_epoch: LeaderEpoch) -> Result<(), ShareStateError> {
@@ -120,10 +121,12 @@ impl StoredState {
     }
 
     /// The update for a write. A write that arrives late lowers neither the start offset nor the delivery complete
-    /// count. `in_metadata` is the partition's leader epoch, which Kafka's leaders do not send once it has risen.
+    /// count. `in_metadata` is the partition's leader epoch. It counts only for a leader that does not send its own
+    /// once that has risen, because it may be the epoch of a successor with a shorter log.
     pub(crate) fn update_for_write(&self, write: StateUpdate, in_metadata: Option<LeaderEpoch>) -> ShareUpdate {
         let current = &self.current;
         let start_offset = write.start_offset.max(current.start_offset);
+        let in_metadata = in_metadata.filter(|_| !write.is_epoch_current);
         ShareUpdate {
             snapshot_epoch: current.snapshot_epoch,
             leader_epoch: current.leader_epoch,

@@ -19,9 +19,9 @@ use dohle_share_coordinator::{
     InitialState, SharePartitionKey, ShareStateError, StateSummary, UNINITIALIZED_DELIVERY_COMPLETE_COUNT,
     UNINITIALIZED_START_OFFSET,
 };
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
+use crate::coordination::lag::share_states::{self, NO_END_OFFSET};
 use crate::coordination::lag::{self, LagMonitor};
 use crate::coordination::share_state::{LEASE, ShareStatePersister};
 
@@ -77,7 +77,6 @@ fn group_error(error: ShareStateError) -> GroupError {
 /// the latter needs the group's coordinator. A partition that is named more than once is reported once.
 pub(crate) async fn describe_offsets(
     groups: &GroupCoordinator,
-    persister: &ShareStatePersister,
     monitor: &LagMonitor,
     image: &Image,
     group: RequestedGroup,
@@ -113,7 +112,7 @@ pub(crate) async fn describe_offsets(
         let indexes = indexes.iter().copied().map(PartitionIndex).filter(|index| topic.partition(*index).is_some());
         existing.extend(indexes.map(|index| (topic.id, index)));
     }
-    let mut described = describe_partitions(persister, monitor, &group_id.as_str().into(), existing).await;
+    let mut described = describe_partitions(monitor, &group_id.as_str().into(), existing).await;
 
     let mut topics = Vec::new();
     for (topic_name, indexes) in requested {
@@ -138,16 +137,14 @@ pub(crate) fn without_offset(partition_index: i32) -> DescribedPartition {
 /// Reads the start offsets from the share coordinators, and then the ends from the leaders, so that no start is past
 /// its end.
 async fn describe_partitions(
-    persister: &ShareStatePersister,
     monitor: &LagMonitor,
     group_id: &Arc<str>,
     partitions: Vec<Partition>,
 ) -> BTreeMap<Partition, DescribedPartition> {
-    let reads = partitions.into_iter().map(|partition| async move {
-        let key = SharePartitionKey::new(Arc::clone(group_id), partition.0, partition.1);
-        (partition, persister.read_summary(&key).await)
-    });
-    let summaries = join_all(reads).await;
+    let key = |(topic_id, index): &Partition| SharePartitionKey::new(Arc::clone(group_id), *topic_id, *index);
+    let keys = Vec::from_iter(partitions.iter().map(key));
+    let summaries = share_states::summaries(monitor, &keys, END_OFFSET_TIMEOUT).await;
+    let summaries = Vec::from_iter(partitions.into_iter().zip(summaries));
     let started: Vec<_> =
         summaries.iter().filter(|(_, read)| read.as_ref().is_ok_and(has_lag)).map(|it| it.0).collect();
     let ends = lag::end_offsets(monitor, &started, Instant::now() + END_OFFSET_TIMEOUT).await;
@@ -185,16 +182,12 @@ fn describe_partition(
             let lag = end.saturating_sub(start_offset).saturating_sub(delivery_complete_count.into());
             DescribedPartition { lag, ..described }
         }
-        Err(error_code) => {
-            failed(error_code, "The leader of the partition has not reported its end offset.".to_owned())
-        }
+        Err(error_code) => failed(error_code, NO_END_OFFSET.to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dohle_model::LeaderEpoch;
-
     use super::*;
 
     const NO_LEADER: i16 = ErrorCode::LeaderNotAvailable.code();
@@ -206,8 +199,7 @@ mod tests {
 
     #[test]
     fn the_lag_leaves_out_finished_records_after_the_start_offset() {
-        let summary =
-            StateSummary { state_epoch: 1, leader_epoch: LeaderEpoch(0), start_offset: 10, delivery_complete_count: 3 };
+        let summary = StateSummary { start_offset: 10, delivery_complete_count: 3, ..StateSummary::UNINITIALIZED };
         assert_eq!(described(Ok(summary), Ok(25)), (10, 12, 0));
         assert_eq!(described(Ok(summary), Err(NO_LEADER)), (-1, -1, NO_LEADER));
         let uncounted = StateSummary { delivery_complete_count: UNINITIALIZED_DELIVERY_COMPLETE_COUNT, ..summary };

@@ -140,7 +140,7 @@ impl ShareStatePersister {
 
     /// Reads the summary of the state, or [`StateSummary::UNINITIALIZED`].
     pub(crate) async fn read_summary(&self, key: &SharePartitionKey) -> Result<StateSummary, ShareStateError> {
-        self.0.persist(&self.0.summaries, key, SummaryRead).await
+        self.0.persist(&self.0.summaries, key, SummaryRead { wants_offsets_epoch: true }).await
     }
 }
 

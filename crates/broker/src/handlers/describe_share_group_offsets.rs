@@ -102,8 +102,7 @@ pub(crate) async fn handle(
     }
     let (broker, image) = (Arc::clone(context.broker), Arc::clone(&context.image));
     Answer::Later(Box::pin(async move {
-        let describe =
-            |group| describe_offsets(&broker.coordinators.groups, &broker.share_state, &broker.lag, &image, group);
+        let describe = |group| describe_offsets(&broker.coordinators.groups, &broker.lag, &image, group);
         let groups = join_all(request.groups.into_iter().map(describe)).await;
         DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
     }))

@@ -253,7 +253,7 @@ fn record_with_an_old_timestamp_has_its_age_on_a_new_topic_and_under_the_next_le
     let check_age = |cluster: &mut Cluster| {
         let finder = Finder::new(1, 3, &cluster.network);
         let response: DescribeLagResponse = cluster.run(async move {
-            let partitions = vec![LagPartition { partition_index: 0, offsets: vec![0] }];
+            let partitions = vec![LagPartition { partition_index: 0, offsets: vec![0], epochs: Vec::new() }];
             let request = DescribeLagRequest { topics: vec![LagTopic { topic_id, partitions }] };
             finder.reach(Role::Leader(TOPIC, 0)).await.call(ApiKey::DescribeLag, 0, &request).await.unwrap()
         });

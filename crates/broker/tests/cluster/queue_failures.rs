@@ -10,8 +10,8 @@ use dohle_protocol::messages::initialize_share_group_state_request::{self, Initi
 use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
 use dohle_protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, DeleteShareGroupStateRequest, DeleteShareGroupStateResponse,
-    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, ShareFetchResponse,
-    WriteShareGroupStateRequest, WriteShareGroupStateResponse,
+    DescribeGroupLagRequest, DescribeGroupLagResponse, InitializeShareGroupStateRequest,
+    InitializeShareGroupStateResponse, ShareFetchResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
 use tokio::time::sleep;
 
@@ -163,6 +163,51 @@ fn group_beyond_the_end_of_a_shortened_log_continues_at_the_first_new_record() {
         assert!(log.contains("beyond the end of a log") && log.contains("reached=3 first_new=1"), "{log}");
         assert_eq!(work(&mut cluster, 3), [""; 0], "the acknowledgements of the new jobs are stored");
     }
+}
+
+#[test]
+fn lag_counts_the_jobs_that_replace_lost_ones_before_a_worker_has_fetched() {
+    let mut cluster = cluster();
+    lose_two_records(&mut cluster);
+    // The log ends where the group had been.
+    produce(&mut cluster, 3, &["x", "y"]);
+    let network = Arc::clone(&cluster.network);
+    let (described, measured) = with_client(&mut cluster, 1, |mut client| async move {
+        let request = DescribeGroupLagRequest { group_ids: Some(vec![GROUP.to_owned()]), ..Default::default() };
+        let node = client.find_coordinator(GROUP).await.unwrap().unwrap();
+        let mut coordinator = connect(&network, node.try_into().unwrap()).await.unwrap();
+        let measured: DescribeGroupLagResponse = coordinator.call(ApiKey::DescribeGroupLag, 0, &request).await.unwrap();
+        (coordinator.share_lag(GROUP, TOPIC, 0).await.unwrap(), measured.groups[0].topics[0].lag)
+    });
+    assert_eq!((described, measured), (Ok(2), 2));
+}
+
+#[test]
+fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
+    let mut cluster = cluster();
+    produce(&mut cluster, 2, &["kept"]);
+    cluster.stop(3);
+    produce(&mut cluster, 2, &["lost", "lost"]);
+    assert_eq!(work(&mut cluster, 2).len(), 3);
+    produce(&mut cluster, 2, &["held"]);
+    let _holder = with_client(&mut cluster, 2, |client| async {
+        let mut worker = Worker::new(client, "holder").await;
+        assert_eq!(worker.session.fetch(&mut worker.leader, 2000).await.unwrap().unwrap().len(), 1);
+        worker
+    });
+    cluster.cut_controllers(2);
+    cluster.pause(2);
+    cluster.start(&[3]);
+    let new = &["v", "w", "x", "y", "z"];
+    produce(&mut cluster, 3, new);
+    // It stores that the lock has expired, before it learns of its successor.
+    cluster.resume(2);
+    cluster.run_for(Duration::from_secs(6));
+    cluster.kill(2);
+    cluster.stop(3);
+    cluster.start(&[3]);
+    produce(&mut cluster, 3, &["last"]);
+    assert_eq!(work(&mut cluster, 3), [&new[..], &["last"]].concat());
 }
 
 #[test]

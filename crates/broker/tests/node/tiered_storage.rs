@@ -369,7 +369,7 @@ fn lag_in_remote_records_needs_none_of_them_and_leaves_out_an_aborted_end() {
         keys(&world, ".log").iter().for_each(|key| world.bucket.damage(key));
         let topics = client.metadata().await.unwrap().topics;
         let topic_id = topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id;
-        let partitions = vec![LagPartition { partition_index: 0, offsets: vec![5, 10] }];
+        let partitions = vec![LagPartition { partition_index: 0, offsets: vec![5, 10], epochs: Vec::new() }];
         let request = DescribeLagRequest { topics: vec![LagTopic { topic_id, partitions }] };
         loop {
             let response: DescribeLagResponse = client.call(ApiKey::DescribeLag, 0, &request).await.unwrap();

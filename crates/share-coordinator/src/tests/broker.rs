@@ -149,6 +149,7 @@ pub(super) fn update(start_offset: i64, state_batches: &[StateBatch]) -> StateUp
     StateUpdate {
         state_epoch: 1,
         leader_epoch: LeaderEpoch(0),
+        is_epoch_current: false,
         start_offset,
         delivery_complete_count: 0,
         state_batches: state_batches.to_vec(),

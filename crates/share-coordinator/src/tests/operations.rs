@@ -27,8 +27,13 @@ async fn next_coordinator_has_the_written_state() {
     let state = broker.coordinator.read(key(0), LeaderEpoch(4)).await;
     let offsets_epoch = Some(LeaderEpoch(1));
     assert_eq!(state, Ok(ShareState { state_epoch: 1, start_offset: 3, state_batches, offsets_epoch }));
-    let summary =
-        StateSummary { state_epoch: 1, leader_epoch: LeaderEpoch(4), start_offset: 3, delivery_complete_count: 2 };
+    let summary = StateSummary {
+        state_epoch: 1,
+        leader_epoch: LeaderEpoch(4),
+        start_offset: 3,
+        delivery_complete_count: 2,
+        offsets_epoch,
+    };
     assert_eq!(broker.coordinator.read_summary(key(0)).await, Ok(summary));
 }
 

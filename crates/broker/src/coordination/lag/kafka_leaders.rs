@@ -183,7 +183,9 @@ mod tests {
         let record = MetadataRecord::Topic(TopicRecord { name: "orders".to_owned(), topic_id: orders });
         let topic = |topic_id| LagTopic {
             topic_id,
-            partitions: (0..2).map(|partition_index| LagPartition { partition_index, offsets: vec![5] }).collect(),
+            partitions: (0..2)
+                .map(|partition_index| LagPartition { partition_index, offsets: vec![5], epochs: Vec::new() })
+                .collect(),
         };
         (DescribeLagRequest { topics: vec![topic(orders), topic(deleted)] }, Image::from_records(1, &[record]).unwrap())
     }

@@ -8,6 +8,7 @@ mod kafka_leaders;
 mod progress;
 pub(crate) mod sampling;
 mod searches;
+pub(crate) mod share_states;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +18,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use dohle_group_coordinator::{GroupCoordinator, GroupSummary};
 use dohle_metadata::Image;
-use dohle_model::{BrokerId, Offset, PartitionIndex, TopicId};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::describe_lag_request::{LagPartition, LagTopic};
 use dohle_protocol::messages::describe_lag_response::{LagPartitionResult, LagTopicResult};
 use dohle_protocol::messages::{DescribeLagRequest, DescribeLagResponse};
 use dohle_replication::{NextRecord, Partition, PartitionError, ReplicaManager, run_for_topics};
-use dohle_share_coordinator::SharePartitionKey;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
@@ -90,8 +90,8 @@ pub(crate) async fn measure(
     });
     let fitting: Vec<Option<&GroupSummary>> = fitting.collect();
     let sharing = fitting.iter().flatten().filter(|group| !group.share_partitions.is_empty());
-    let reads: Vec<_> = sharing.map(|group| share_positions(monitor, image, group, deadline)).collect();
-    let mut started = join_all(reads).await.into_iter();
+    let sharing: Vec<&GroupSummary> = sharing.copied().collect();
+    let mut started = share_states::positions(monitor, image, &sharing, deadline).await.into_iter();
 
     // With thousands of groups, the loops yield, so that the worker's connections are served in between.
     let (mut measured, mut wanted) = (Vec::new(), WantedOffsets::default());
@@ -105,19 +105,20 @@ pub(crate) async fn measure(
             partitions
         });
         for progress in partitions.iter().flatten().filter(|it| it.position != Position::Unknown) {
-            wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition)), Some(progress.search.reached));
+            if let Some(question) = wanted.add(image, (progress.topic_id, PartitionIndex(progress.partition))) {
+                question.offsets.insert(progress.search.reached);
+            }
         }
         measured.push(partitions);
         consume_budget().await;
     }
 
     // The ends are read last, so that no offset is past its end.
-    let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let answers = wanted.into_requests().into_iter().map(|(leader, request)| async move {
-        let response = ask(monitor, leader, &request, deadline).await?;
-        Some((request, response))
-    });
-    let known: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().flat_map(results).collect();
+    let answers = ask_all(monitor, wanted, Instant::now() + REQUEST_TIMEOUT).await;
+    let known: BTreeMap<_, _> = answers
+        .filter(|(.., answer)| answer.error_code == ErrorCode::None.code())
+        .map(|(topic, asked, answer)| ((topic, asked.partition_index), LogOffsets::new(asked.offsets, answer)))
+        .collect();
     for (group, partitions) in groups.iter().zip(&mut measured) {
         let Some(partitions) = partitions else { continue };
         for progress in &mut *partitions {
@@ -144,38 +145,6 @@ fn committed_positions(image: &Image, group: &GroupSummary) -> Vec<PartitionProg
     progress.collect()
 }
 
-/// Reads the positions of a share group from the share coordinators.
-async fn share_positions(
-    monitor: &LagMonitor,
-    image: &Image,
-    group: &GroupSummary,
-    deadline: Instant,
-) -> Vec<PartitionProgress> {
-    let reads = group.share_partitions.iter().map(|(topic_id, partition): &(TopicId, i32)| {
-        let key = SharePartitionKey::new(group.group_id.as_str(), *topic_id, PartitionIndex(*partition));
-        async move {
-            let topic = image.topic_by_id(key.topic_id())?;
-            let position = timeout_at(deadline, share_position(&monitor.share_state, &key)).await;
-            Some(PartitionProgress::new(topic, key.partition().0, position.ok().flatten().unwrap_or(Position::Unknown)))
-        }
-    });
-    let reads: Vec<_> = reads.collect();
-    join_all(reads).await.into_iter().flatten().collect()
-}
-
-async fn share_position(state: &ShareStatePersister, key: &SharePartitionKey) -> Option<Position> {
-    let summary = state.read_summary(key).await.ok()?;
-    if summary.start_offset < 0 {
-        return Some(Position::Uncommitted);
-    }
-    if summary.delivery_complete_count <= 0 {
-        return Some(Position::At { offset: summary.start_offset, finished: 0 });
-    }
-    // As in Kafka, the stored start offset stays before the records that the latest write has finished. Only the
-    // batches tell which these are. A read with the stored leader epoch changes nothing, and fences nobody.
-    Some(Position::of_share_state(&Box::pin(state.read(key, summary.leader_epoch)).await.ok()?))
-}
-
 /// Returns the high watermarks of partitions, or the error codes of their leaders. A partition is missing if it has no
 /// leader, or if that has not answered by the `deadline`.
 pub(crate) async fn end_offsets(
@@ -184,18 +153,30 @@ pub(crate) async fn end_offsets(
     deadline: Instant,
 ) -> BTreeMap<(TopicId, PartitionIndex), Result<i64, i16>> {
     let (image, mut wanted) = (monitor.image.load_full(), WantedOffsets::default());
-    partitions.iter().for_each(|partition| wanted.add(&image, *partition, None));
-    let requests = wanted.into_requests();
-    let answers =
-        requests.into_iter().map(|(leader, request)| async move { ask(monitor, leader, &request, deadline).await });
-    let mut ends = BTreeMap::new();
-    for topic in join_all(answers).await.into_iter().flatten().flat_map(|response| response.topics) {
-        for LagPartitionResult { partition_index, error_code, end_offset, .. } in topic.partitions {
-            let end = if error_code == ErrorCode::None.code() { Ok(end_offset) } else { Err(error_code) };
-            ends.insert((TopicId(topic.topic_id), PartitionIndex(partition_index)), end);
-        }
+    for partition in partitions {
+        wanted.add(&image, *partition);
     }
-    ends
+    let end = |(topic, _, LagPartitionResult { partition_index, error_code, end_offset, .. })| {
+        let end = if error_code == ErrorCode::None.code() { Ok(end_offset) } else { Err(error_code) };
+        ((topic, PartitionIndex(partition_index)), end)
+    };
+    ask_all(monitor, wanted, deadline).await.map(end).collect()
+}
+
+/// Asks all leaders at once. Returns the question and the answer for each partition whose leader has responded.
+async fn ask_all(
+    monitor: &LagMonitor,
+    wanted: WantedOffsets,
+    deadline: Instant,
+) -> impl Iterator<Item = (TopicId, LagPartition, LagPartitionResult)> {
+    let calls = wanted.into_requests().into_iter().map(|(leader, request)| async move {
+        let response = ask(monitor, leader, &request, deadline).await?;
+        Some(request.topics.into_iter().zip(response.topics))
+    });
+    join_all(calls).await.into_iter().flatten().flatten().flat_map(|(asked, answered)| {
+        let pairs = asked.partitions.into_iter().zip(answered.partitions);
+        pairs.map(move |(question, answer)| (TopicId(asked.topic_id), question, answer))
+    })
 }
 
 /// Sends a request to a leader, which may be this broker. Returns `None` if there is no response by the `deadline`.
@@ -218,40 +199,35 @@ async fn ask(
         .ok()
 }
 
-/// Combines the offsets of a request with its response, by topic and partition.
-fn results(
-    (request, response): (DescribeLagRequest, DescribeLagResponse),
-) -> impl Iterator<Item = ((TopicId, i32), LogOffsets)> {
-    request.topics.into_iter().zip(response.topics).flat_map(|(asked, answered)| {
-        let topic = TopicId(asked.topic_id);
-        let pairs = asked.partitions.into_iter().zip(answered.partitions);
-        pairs
-            .filter(|(_, answered)| answered.error_code == ErrorCode::None.code())
-            .map(move |(asked, answered)| ((topic, asked.partition_index), LogOffsets::new(asked.offsets, answered)))
-    })
+/// The partitions whose ends are wanted, by leader and topic.
+#[derive(Default)]
+struct WantedOffsets(BTreeMap<BrokerId, BTreeMap<TopicId, BTreeMap<i32, Question>>>);
+
+/// What is wanted of a partition besides its end.
+#[derive(Default)]
+struct Question {
+    /// The offsets whose ages are wanted.
+    offsets: BTreeSet<i64>,
+    /// The leader epochs whose ends are wanted.
+    epochs: BTreeSet<i32>,
 }
 
-/// The partitions whose ends are wanted, each with the offsets whose ages are wanted, by leader and topic.
-#[derive(Default)]
-struct WantedOffsets(BTreeMap<BrokerId, BTreeMap<TopicId, OffsetsByPartition>>);
-
-type OffsetsByPartition = BTreeMap<i32, BTreeSet<i64>>;
-
 impl WantedOffsets {
-    /// Leaves out a partition without a leader.
-    fn add(&mut self, image: &Image, (topic, partition): (TopicId, PartitionIndex), offset: Option<i64>) {
-        if let Some(leader) = image.topic_by_id(topic).and_then(|topic| topic.partition(partition)?.leader) {
-            self.0.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default().extend(offset);
-        }
+    /// Returns `None` for a partition without a leader, which is left out.
+    fn add(&mut self, image: &Image, (topic, partition): (TopicId, PartitionIndex)) -> Option<&mut Question> {
+        let leader = image.topic_by_id(topic)?.partition(partition)?.leader?;
+        Some(self.0.entry(leader).or_default().entry(topic).or_default().entry(partition.0).or_default())
     }
 
     fn into_requests(self) -> BTreeMap<BrokerId, DescribeLagRequest> {
-        let topic = |(id, partitions): (TopicId, OffsetsByPartition)| LagTopic {
+        let partition = |(partition_index, Question { offsets, epochs })| LagPartition {
+            partition_index,
+            offsets: Vec::from_iter(offsets),
+            epochs: Vec::from_iter(epochs),
+        };
+        let topic = |(id, partitions): (TopicId, BTreeMap<i32, Question>)| LagTopic {
             topic_id: id.0,
-            partitions: partitions
-                .into_iter()
-                .map(|(partition_index, offsets)| LagPartition { partition_index, offsets: Vec::from_iter(offsets) })
-                .collect(),
+            partitions: partitions.into_iter().map(partition).collect(),
         };
         let request = |topics: BTreeMap<_, _>| DescribeLagRequest { topics: topics.into_iter().map(topic).collect() };
         self.0.into_iter().map(|(leader, topics)| (leader, request(topics))).collect()
@@ -272,7 +248,7 @@ pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeL
     let (manager, batches_left) = (Arc::clone(replicas), Arc::new(AtomicI64::new(BATCHES_MAX)));
     let describe = move |(asked, hosted): RequestedPartition| {
         let described = match hosted {
-            Some(partition) => describe_partition(&manager, &partition, &asked.offsets, &batches_left),
+            Some(partition) => describe_partition(&manager, &partition, &asked, &batches_left),
             None => Err(PartitionError::NotHosted),
         };
         let result = described
@@ -288,7 +264,7 @@ pub(crate) async fn describe(replicas: &Arc<ReplicaManager>, request: &DescribeL
 fn describe_partition(
     replicas: &ReplicaManager,
     partition: &Partition,
-    offsets: &[i64],
+    LagPartition { offsets, epochs, .. }: &LagPartition,
     batches_left: &AtomicI64,
 ) -> Result<LagPartitionResult, PartitionError> {
     partition.check_leadership(None)?;
@@ -309,6 +285,9 @@ fn describe_partition(
         let unknown = if next.is_cut_short { CUT_SHORT } else { -1 };
         result.ages_ms.push(next.age.map_or(unknown, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX)));
     }
+    // The coordinators themselves follow the truncations of a mirror.
+    let end_of = |epoch| partition.end_of_earlier_epoch(epoch).filter(|_| partition.mirror_epoch().is_none());
+    result.epoch_ends = epochs.iter().map(|epoch| end_of(LeaderEpoch(*epoch)).map_or(-1, |end| end.0)).collect();
     // Read last, so that records which were deleted during a search do not pass for markers.
     Ok(LagPartitionResult { log_start_offset: partition.reader().log_start_offset().min(end).0, ..result })
 }

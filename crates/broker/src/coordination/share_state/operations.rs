@@ -5,8 +5,8 @@ use dohle_model::LeaderEpoch;
 use dohle_protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, initialize_share_group_state_request,
-    read_share_group_state_request, read_share_group_state_response, read_share_group_state_summary_response,
-    write_share_group_state_request,
+    read_share_group_state_request, read_share_group_state_response, read_share_group_state_summary_request,
+    read_share_group_state_summary_response, write_share_group_state_request,
 };
 use dohle_share_coordinator::{
     InitialState, ShareCoordinator, SharePartitionKey, ShareState, StateBatch, StateFuture, StateSummary, StateUpdate,
@@ -86,7 +86,10 @@ pub(crate) struct StateDeletion;
 
 /// Reads the summary of the state.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SummaryRead;
+pub(crate) struct SummaryRead {
+    /// As in a [`StateRead`].
+    pub(crate) wants_offsets_epoch: bool,
+}
 
 impl StateOperation for InitialState {
     type Request = InitializeShareGroupStateRequest;
@@ -160,6 +163,7 @@ impl StateOperation for StateUpdate {
         write_share_group_state_request::PartitionData {
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch.0,
+            is_epoch_current: self.is_epoch_current,
             start_offset: self.start_offset,
             delivery_complete_count: self.delivery_complete_count,
             state_batches: converted!(self.state_batches, write_share_group_state_request::StateBatch),
@@ -171,6 +175,7 @@ impl StateOperation for StateUpdate {
         Self {
             state_epoch: data.state_epoch,
             leader_epoch: LeaderEpoch(data.leader_epoch),
+            is_epoch_current: data.is_epoch_current,
             start_offset: data.start_offset,
             delivery_complete_count: data.delivery_complete_count,
             state_batches: converted!(data.state_batches, StateBatch),
@@ -200,7 +205,8 @@ impl StateOperation for SummaryRead {
     type Output = StateSummary;
 
     fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<StateSummary> {
-        coordinator.read_summary(key)
+        let read = coordinator.read_summary(key);
+        if self.wants_offsets_epoch { read } else { read.map_output(|it| StateSummary { offsets_epoch: None, ..it }) }
     }
 
     fn output_without_state() -> StateSummary {
@@ -208,12 +214,13 @@ impl StateOperation for SummaryRead {
     }
 
     fn into_data(self) -> PartitionData<Self> {
-        PartitionData::<Self>::default()
+        let Self { wants_offsets_epoch } = self;
+        read_share_group_state_summary_request::PartitionData { wants_offsets_epoch, ..Default::default() }
     }
 
     // Kafka ignores the leader epoch of this request, too.
-    fn from_data(_: PartitionData<Self>) -> Self {
-        Self
+    fn from_data(data: PartitionData<Self>) -> Self {
+        Self { wants_offsets_epoch: data.wants_offsets_epoch }
     }
 
     fn output_to_result(summary: StateSummary) -> PartitionResult<Self> {
@@ -222,6 +229,7 @@ impl StateOperation for SummaryRead {
             leader_epoch: summary.leader_epoch.0,
             start_offset: summary.start_offset,
             delivery_complete_count: summary.delivery_complete_count,
+            offsets_epoch: summary.offsets_epoch.map_or(-1, |epoch| epoch.0),
             ..Default::default()
         }
     }
@@ -232,6 +240,7 @@ impl StateOperation for SummaryRead {
             leader_epoch: LeaderEpoch(result.leader_epoch),
             start_offset: result.start_offset,
             delivery_complete_count: result.delivery_complete_count,
+            offsets_epoch: (result.offsets_epoch >= 0).then_some(LeaderEpoch(result.offsets_epoch)),
         }
     }
 }

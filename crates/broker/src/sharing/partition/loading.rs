@@ -117,7 +117,8 @@ impl SharePartition {
         let mut window = Window::restore(start_offset, &batches, &settings);
         let reached = StateBatch::end_of(start_offset, &batches);
         let by_deliveries = self.first_new_offset(reached, delivered_in.filter(|_| !batches.is_empty()));
-        let by_offsets_epoch = self.earlier_epoch_end(stored.offsets_epoch).filter(|end| reached > *end);
+        let epoch = stored.offsets_epoch.filter(|epoch| *epoch < self.leading_since);
+        let by_offsets_epoch = epoch.and_then(|it| self.log.end_of_earlier_epoch(it)).filter(|end| reached > *end);
         let Some(first_new) = by_deliveries.into_iter().chain(by_offsets_epoch).min() else {
             return Ok((Some(window), false));
         };
@@ -140,12 +141,6 @@ impl SharePartition {
         }
         // Java's consumer would throw this transient error at its application.
         Some(refusal(error).code).filter(|code| *code != ErrorCode::CoordinatorNotAvailable)
-    }
-
-    /// Where the log has left `epoch`, if that is the epoch of an earlier leadership.
-    fn earlier_epoch_end(&self, epoch: Option<LeaderEpoch>) -> Option<Offset> {
-        let epoch = epoch.filter(|epoch| *epoch < self.leading_since)?;
-        self.log.end_offset_for_epoch(epoch).map(|(_, end)| end)
     }
 
     /// The offset from which on the log has other records than the group knows, if it was shortened below `reached`.

@@ -117,6 +117,7 @@ impl SharePartition {
         let update = StateUpdate {
             state_epoch: state.state_epoch.expect("only a loaded window changes"),
             leader_epoch: state.leader_epoch,
+            is_epoch_current: true,
             start_offset: start_offset.0,
             delivery_complete_count,
             state_batches: state_batches.collect(),
