@@ -191,8 +191,8 @@ impl LogReader {
         }
     }
 
-    /// The records below this offset need a flush as soon as they are appended, whatever the topic's settings. It is not
-    /// stored, so it begins at 0.
+    /// The records below this offset need a flush as soon as they are appended, whatever the topic's settings. It is
+    /// not stored, so it begins at 0.
     #[must_use]
     pub fn flush_offset(&self) -> Offset {
         Offset(self.flush_offset.load(Ordering::Acquire))

@@ -73,8 +73,8 @@ pub struct ShareState {
 }
 
 impl ShareState {
-    /// Removes the offsets from `end` on. If there were any, returns how many of the others from the start offset on are
-    /// acknowledged or archived.
+    /// Removes the offsets from `end` on. If there were any, returns how many of the others from the start offset on
+    /// are acknowledged or archived.
     pub fn truncate(&mut self, end: i64) -> Option<i32> {
         if self.start_offset <= end && self.state_batches.last().is_none_or(|last| last.last_offset < end) {
             return None;
