@@ -191,6 +191,7 @@ fn crash_with_stale_replica(damage: impl Fn(&Site<'_>)) {
         for node in REPLICAS {
             site.start(node).await;
         }
+        assert_ne!(wait_for(async || leader(site).await, |id| *id != -1).await, 2);
         site.write(EVENTS, &["n"]).await;
         site.check_now(2, TOPIC).await;
         assert_whole(site, &[&VALUES[..], &["k", "l", "m", "n"]].concat()).await;
@@ -207,6 +208,8 @@ fn raised_epoch_of_an_unsynced_batch_wins_no_election() {
 #[test]
 fn raised_epoch_in_the_checkpoint_wins_no_election() {
     crash_with_stale_replica(|site| {
+        // Otherwise, the check corrects the file before the election.
+        site.world().reconfigure(2, "\nlog.repair.io.max.bytes.per.second=20\n");
         let (disk, path) = (site.world().disk(2).clone(), Path::new("/data/events-0/leader-epoch-checkpoint"));
         let mut text = String::from_utf8(disk.read_to_end(path).unwrap()).unwrap();
         let last_line = text.trim_end().rfind('\n').unwrap() + 1;
