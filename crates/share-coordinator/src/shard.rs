@@ -157,6 +157,7 @@ impl ShareShard {
         let state = self.states.get(key).ok_or(ShareStateError::WRITE_UNINITIALIZED)?;
         state.check_leader_epoch(update.leader_epoch)?;
         state.check_state_epoch(update.state_epoch)?;
+        state.check_offsets_epoch(&update)?;
         self.check_exists(key)?;
         if update.state_batches.iter().any(|batch| batch.is_empty()) {
             return Err(ShareStateError::EMPTY_BATCH);

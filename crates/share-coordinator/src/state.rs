@@ -76,6 +76,13 @@ impl StoredState {
         if leader_epoch < self.leader_epoch_max { Err(ShareStateError::FENCED_LEADER_EPOCH) } else { Ok(()) }
     }
 
+    /// Fences a leader that is older than the offsets, although no successor has read them yet. Its own offsets would
+    /// pass for those of the successor's log.
+    pub(crate) fn check_offsets_epoch(&self, write: &StateUpdate) -> Result<(), ShareStateError> {
+        let is_deposed = write.is_epoch_current && Some(write.leader_epoch) < self.current.offsets_epoch;
+        if is_deposed { Err(ShareStateError::FENCED_LEADER_EPOCH) } else { Ok(()) }
+    }
+
     pub(crate) fn check_state_epoch(&self, state_epoch: i32) -> Result<(), ShareStateError> {
         if state_epoch < self.current.state_epoch { Err(ShareStateError::FENCED_STATE_EPOCH) } else { Ok(()) }
     }

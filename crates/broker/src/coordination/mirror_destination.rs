@@ -17,6 +17,7 @@ use dohle_replication::ReplicaManager;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
+use crate::coordination::share_groups::ShareGroupStates;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::metadata::internal_topics::CONSUMER_OFFSETS;
 use crate::metadata::published::PublishedMetadata;
@@ -36,6 +37,7 @@ pub(crate) struct MirrorDestination {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) groups: GroupCoordinator,
     pub(crate) share_state: ShareStatePersister,
+    pub(crate) share_group_states: ShareGroupStates,
     pub(crate) topic_creation: Arc<TopicCreation>,
 }
 
@@ -88,13 +90,13 @@ impl Destination for MirrorDestination {
         let mut refused: Vec<_> = unsupported.map(|group| RefusedGroup { group_id: group.group_id, reason }).collect();
         let mirrored = TopicFilter::new(fence);
         Box::pin(async move {
-            refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_state).await);
+            refused.extend(self.groups.copy_offsets(groups, &mirrored, &self.share_group_states).await);
             refused
         })
     }
 
     fn own_offsets(&self, topics: BTreeMap<TopicId, i64>) -> BoxFuture<'_, Result<Vec<OwnOffset>, ErrorCode>> {
-        Box::pin(self.groups.own_offsets(topics, &self.share_state))
+        Box::pin(self.groups.own_offsets(topics, &self.share_group_states))
     }
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {

@@ -23,15 +23,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::coordination::lag::share_states::{self, NO_END_OFFSET};
 use crate::coordination::lag::{self, LagMonitor};
-use crate::coordination::share_state::{LEASE, ShareStatePersister};
+use crate::coordination::share_state::LEASE;
 
 /// How long the leader of a partition may take to name its end.
 const END_OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Partition = (TopicId, PartitionIndex);
 
+/// The stored states, as the group coordinator uses them.
+#[derive(Clone, Debug)]
+pub(crate) struct ShareGroupStates(pub(crate) Arc<LagMonitor>);
+
 /// A change returns once no leader relies on the earlier state. The group stays locked until then.
-impl SharePersister for ShareStatePersister {
+impl SharePersister for ShareGroupStates {
     async fn initialize_state(
         &self,
         group_id: &Arc<str>,
@@ -40,8 +44,8 @@ impl SharePersister for ShareStatePersister {
         start_offset: i64,
     ) -> Result<(), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        let earlier = self.read_summary(&key).await.map_err(group_error)?;
-        self.initialize(&key, InitialState { state_epoch, start_offset }).await.map_err(group_error)?;
+        let earlier = self.0.share_state.read_summary(&key).await.map_err(group_error)?;
+        self.0.share_state.initialize(&key, InitialState { state_epoch, start_offset }).await.map_err(group_error)?;
         if earlier != StateSummary::UNINITIALIZED {
             self.outlast_leases().await;
         }
@@ -54,16 +58,31 @@ impl SharePersister for ShareStatePersister {
 
     async fn state_epoch(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<i32, GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.read_summary(&key).await.map(|summary| summary.state_epoch).map_err(group_error)
+        self.0.share_state.read_summary(&key).await.map(|summary| summary.state_epoch).map_err(group_error)
     }
 
     async fn progress(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(i64, i32), GroupError> {
         let key = SharePartitionKey::new(Arc::clone(group_id), topic_id, partition);
-        self.read_summary(&key).await.map(|it| (it.start_offset, it.delivery_complete_count)).map_err(group_error)
+        self.0
+            .share_state
+            .read_summary(&key)
+            .await
+            .map(|it| (it.start_offset, it.delivery_complete_count))
+            .map_err(group_error)
+    }
+
+    async fn corrected_start_offset(&self, group_id: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+        let key = SharePartitionKey::new(Arc::clone(group_id), partition.0, partition.1);
+        let summary = share_states::summaries(&self.0, &[key], END_OFFSET_TIMEOUT).await.remove(0);
+        summary.map(|it| it.start_offset).map_err(group_error)
     }
 
     async fn delete_state(&self, group_id: &Arc<str>, (topic_id, partition): Partition) -> Result<(), GroupError> {
-        self.delete(&SharePartitionKey::new(Arc::clone(group_id), topic_id, partition)).await.map_err(group_error)?;
+        self.0
+            .share_state
+            .delete(&SharePartitionKey::new(Arc::clone(group_id), topic_id, partition))
+            .await
+            .map_err(group_error)?;
         self.outlast_leases().await;
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The persister: takes operations on the state of share partitions to their coordinators, on this broker or on others.
 
+pub(crate) mod local;
 pub(crate) mod messages;
 pub(crate) mod operations;
 mod remote;
@@ -20,6 +21,7 @@ use dohle_share_coordinator::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use self::local::LocalCalls;
 use self::operations::{StateDeletion, StateOperation, StateRead, SummaryRead};
 use self::remote::RemoteCalls;
 use crate::metadata::internal_topics::SHARE_GROUP_STATE;
@@ -56,7 +58,7 @@ struct Shared {
     /// False if `group.share.persister.class.name` asks for Kafka's persister that stores nothing.
     stores_state: bool,
     node_id: BrokerId,
-    local: ShareCoordinator,
+    local: LocalCalls,
     image: Arc<ArcSwap<Image>>,
     published: watch::Receiver<i64>,
     topic_creation: Arc<TopicCreation>,
@@ -96,7 +98,7 @@ impl ShareStatePersister {
         Self(Arc::new(Shared {
             stores_state,
             node_id: config.node_id,
-            local,
+            local: LocalCalls::new(local, peers.controller.clone(), published.clone()),
             image: Arc::clone(&peers.routes.image),
             published,
             topic_creation,
@@ -111,6 +113,11 @@ impl ShareStatePersister {
     /// Whether a read returns what was written.
     pub(crate) fn stores_state(&self) -> bool {
         self.0.stores_state
+    }
+
+    /// This broker's coordinator, for the requests of other brokers.
+    pub(crate) fn local(&self) -> &LocalCalls {
+        &self.0.local
     }
 
     /// Replaces the state.
@@ -187,7 +194,7 @@ impl Shared {
         operation: O,
     ) -> Result<O::Output, ShareStateError> {
         match self.find_coordinator(key) {
-            Some(coordinator) if coordinator == self.node_id => operation.start(&self.local, key.clone()).await,
+            Some(coordinator) if coordinator == self.node_id => self.local.call(key.clone(), operation).await,
             Some(coordinator) => tokio::select! {
                 biased;
                 result = remote.call(coordinator, key.clone(), operation) => result,
@@ -204,7 +211,7 @@ impl Shared {
             self.topic_creation.create_in_background(&[SHARE_GROUP_STATE.into()], None);
             return None;
         };
-        topic.partition(PartitionIndex(self.local.partition_for(key)))?.leader
+        topic.partition(PartitionIndex(self.local.coordinator().partition_for(key)))?.leader
     }
 
     /// Waits until `coordinator` no longer coordinates the key, so that a machine that has vanished is not waited for.

@@ -55,6 +55,6 @@ pub(crate) async fn handle(
     }
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
-        broker.coordinators.groups.alter_share_group_offsets(request, &broker.share_state).await
+        broker.coordinators.groups.alter_share_group_offsets(request, &broker.share_group_states).await
     }))
 }

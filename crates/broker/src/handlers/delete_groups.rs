@@ -26,5 +26,7 @@ impl Api for DeleteGroupsRequest {
 /// Forwards the request to the group coordinator, which responds once the underlying state is committed.
 pub(crate) async fn handle(context: &RequestContext<'_>, request: DeleteGroupsRequest) -> Answer<DeleteGroupsResponse> {
     let broker = Arc::clone(context.broker);
-    Answer::Later(Box::pin(async move { broker.coordinators.groups.delete_groups(request, &broker.share_state).await }))
+    Answer::Later(Box::pin(async move {
+        broker.coordinators.groups.delete_groups(request, &broker.share_group_states).await
+    }))
 }

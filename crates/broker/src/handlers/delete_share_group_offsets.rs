@@ -49,6 +49,6 @@ pub(crate) async fn handle(
     }
     let broker = Arc::clone(context.broker);
     Answer::Later(Box::pin(async move {
-        broker.coordinators.groups.delete_share_group_offsets(request, &broker.share_state).await
+        broker.coordinators.groups.delete_share_group_offsets(request, &broker.share_group_states).await
     }))
 }

@@ -35,6 +35,6 @@ pub(crate) async fn handle(
     }
     let (broker, info) = (Arc::clone(context.broker), context.group_request_info());
     Answer::Later(Box::pin(async move {
-        broker.coordinators.groups.share_group_heartbeat(info, request, &broker.share_state).await
+        broker.coordinators.groups.share_group_heartbeat(info, request, &broker.share_group_states).await
     }))
 }

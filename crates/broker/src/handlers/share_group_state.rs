@@ -55,13 +55,13 @@ pub(super) fn handle<O: StateOperation>(
         );
         return Answer::Now(O::Request::response(Vec::new()));
     }
-    let (group_id, coordinator) = (Arc::<str>::from(group_id), &context.broker.coordinators.shares);
+    let (group_id, coordinator) = (Arc::<str>::from(group_id), context.broker.share_state.local());
     let (mut partitions, mut started) = (Vec::new(), Vec::new());
     for (topic_id, operations) in topics {
         for (index, data) in operations {
             let key = SharePartitionKey::new(Arc::clone(&group_id), topic_id, index);
             partitions.push((topic_id, index));
-            started.push(O::from_data(data).start(coordinator, key));
+            started.push(coordinator.call(key, O::from_data(data)));
         }
     }
     Answer::Later(Box::pin(async move {

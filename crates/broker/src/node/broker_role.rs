@@ -38,6 +38,7 @@ use crate::coordination::coordinators::Coordinators;
 use crate::coordination::lag::{self, LagMonitor};
 use crate::coordination::mirror_destination::MirrorDestination;
 use crate::coordination::producer_ids::ProducerIds;
+use crate::coordination::share_groups::ShareGroupStates;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_markers::{self, MarkerWriter, Outbox};
 use crate::coordination::transaction_verification::TransactionVerifier;
@@ -338,6 +339,7 @@ fn broker_state(
     });
     let groups = coordinators.groups.clone();
     let lag = Arc::new(LagMonitor::new(Arc::clone(&replicas), Arc::clone(&peers), groups, share_state.clone()));
+    let share_group_states = ShareGroupStates(Arc::clone(&lag));
     let forwarder =
         Forwarder { controller: controller.clone(), authorizer: authorizer.clone(), published: published.clone() };
     let remote_logs = context.bucket.clone().map(|bucket| {
@@ -359,6 +361,7 @@ fn broker_state(
         replicas: Arc::clone(&replicas),
         groups: coordinators.groups.clone(),
         share_state: share_state.clone(),
+        share_group_states: share_group_states.clone(),
         topic_creation: Arc::clone(&topic_creation),
     };
     let mirrors = start_mirrors(context, &effective, &replicas, destination);
@@ -383,6 +386,7 @@ fn broker_state(
         verifications,
         markers,
         share_state,
+        share_group_states,
         share_partitions,
         dead_letters,
         topic_creation,

@@ -24,6 +24,7 @@ use crate::authorization::access::AuditedAuthorizer;
 use crate::coordination::coordinators::Coordinators;
 use crate::coordination::lag::LagMonitor;
 use crate::coordination::producer_ids::ProducerIds;
+use crate::coordination::share_groups::ShareGroupStates;
 use crate::coordination::share_state::ShareStatePersister;
 use crate::coordination::transaction_markers::MarkerWriter;
 use crate::coordination::transaction_verification::TransactionVerifier;
@@ -74,6 +75,7 @@ pub(crate) struct BrokerState {
     pub(crate) verifications: TransactionVerifier,
     pub(crate) markers: Arc<MarkerWriter>,
     pub(crate) share_state: ShareStatePersister,
+    pub(crate) share_group_states: ShareGroupStates,
     pub(crate) share_partitions: SharePartitionManager,
     pub(crate) dead_letters: DeadLetterQueue,
     pub(crate) topic_creation: Arc<TopicCreation>,

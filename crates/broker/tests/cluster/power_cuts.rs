@@ -311,6 +311,18 @@ fn queue_gets_the_jobs_that_replace_lost_ones_after_a_second_change_of_the_leade
 }
 
 #[test]
+fn queue_gets_the_jobs_that_replace_lost_ones_after_the_group_coordinator_has_lost_the_group() {
+    simulate_one(17, ONE, async |site| {
+        site.create_topic(JOBS, 1, &[]).await;
+        site.write((JOBS, 0), &["lost"; 2]).await;
+        let reset = async |client: &mut Client| client.alter_share_offset("printing", JOBS, 2).await;
+        until(async || site.ask(Role::GroupCoordinator("printing"), reset).await).await;
+        lose_from(site, OFFSETS, 0).await;
+        assert_new_jobs_arrive_after_a_loss(site, "printing").await;
+    });
+}
+
+#[test]
 fn reset_to_the_end_outlasts_changes_of_the_leader() {
     simulate_one(16, ONE, async |site| {
         site.create_topic(JOBS, 1, &[]).await;

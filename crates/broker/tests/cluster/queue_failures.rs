@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dohle_model::Uuid;
-use dohle_protocol::ApiKey;
 use dohle_protocol::messages::delete_share_group_state_request::DeleteStateData;
 use dohle_protocol::messages::initialize_share_group_state_request::{self, InitializeStateData};
 use dohle_protocol::messages::write_share_group_state_request::{self, StateBatch, WriteStateData};
@@ -13,6 +12,7 @@ use dohle_protocol::messages::{
     DescribeGroupLagRequest, DescribeGroupLagResponse, InitializeShareGroupStateRequest,
     InitializeShareGroupStateResponse, ShareFetchResponse, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
 };
+use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
 
 use crate::client::Client;
@@ -24,6 +24,7 @@ use crate::world::{Cluster, connect};
 const TOPIC: &str = "jobs";
 const DEAD_LETTERS: &str = "dlq.jobs";
 const STATE: &str = "__share_group_state";
+const OFFSETS: &str = "__consumer_offsets";
 const GROUP: &str = "workers";
 const SETTINGS: &str = "auto.leader.rebalance.enable=false\nmin.insync.replicas=1\nunclean.leader.election.enable=true\n\
     share.coordinator.state.topic.num.partitions=1\nshare.coordinator.state.topic.min.isr=1\n\
@@ -44,11 +45,15 @@ fn with_client<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
 
 /// Node 2 leads the queue and node 3 follows. Node 4 has the group's state, and node 1 its dead letters.
 fn cluster() -> Cluster {
+    cluster_with(&[])
+}
+
+fn cluster_with(topic_settings: &'static [(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::with_settings(1, 4, SETTINGS);
     cluster.start(&[1, 2, 3, 4]);
     let network = Arc::clone(&cluster.network);
-    with_client(&mut cluster, 1, |mut client| async move {
-        client.create_topic(TOPIC, 1, &[]).await.unwrap();
+    with_client(&mut cluster, 1, move |mut client| async move {
+        client.create_topic(TOPIC, 1, topic_settings).await.unwrap();
         client.create_topic(DEAD_LETTERS, 1, &[("errors.deadletterqueue.group.enable", "true")]).await.unwrap();
         client.configure_group(GROUP, &[("errors.deadletterqueue.topic.name", DEAD_LETTERS)]).await.unwrap();
         loop {
@@ -80,6 +85,11 @@ fn produce(cluster: &mut Cluster, leader: u8, values: &'static [&str]) {
 
 fn place_state(cluster: &mut Cluster, brokers: &'static [i32]) {
     with_client(cluster, 1, move |mut client| async move { place(&mut client, STATE, brokers).await });
+}
+
+/// Makes node 1 the group's coordinator.
+fn place_group(cluster: &mut Cluster) {
+    with_client(cluster, 1, |mut client| async move { place(&mut client, OFFSETS, &[1]).await });
 }
 
 async fn topic_id(client: &mut Client) -> Uuid {
@@ -208,6 +218,69 @@ fn late_write_of_a_deposed_leader_hides_no_loss_of_records() {
     cluster.start(&[3]);
     produce(&mut cluster, 3, &["last"]);
     assert_eq!(work(&mut cluster, 3), [&new[..], &["last"]].concat());
+}
+
+/// `client` is connected to the group's coordinator.
+async fn reset(mut client: Client, offset: i64) {
+    while client.alter_share_offset(GROUP, TOPIC, offset).await.unwrap().is_err() {
+        sleep(RETRY).await;
+    }
+}
+
+#[test]
+fn deposed_leader_neither_continues_nor_undoes_a_reset() {
+    // Its own log ends at 3.
+    for (offset, expected) in [(1, &["v", "w", "x", "y", "last"][..]), (4, &["y", "last"])] {
+        let mut cluster = cluster();
+        place_group(&mut cluster);
+        produce(&mut cluster, 2, &["kept"]);
+        cluster.stop(3);
+        produce(&mut cluster, 2, &["lost", "lost"]);
+        cluster.cut_controllers(2);
+        cluster.run_for(Duration::from_secs(5));
+        cluster.start(&[3]);
+        produce(&mut cluster, 3, &["v", "w", "x", "y"]);
+        with_client(&mut cluster, 1, move |client| reset(client, offset));
+        let fetched = with_client(&mut cluster, 2, |client| async {
+            let mut late = Worker::new(client, "late").await;
+            late.session.fetch(&mut late.leader, 2000).await.unwrap()
+        });
+        assert_eq!(fetched.unwrap_or_default(), []);
+        cluster.kill(2);
+        cluster.stop(3);
+        cluster.start(&[3]);
+        produce(&mut cluster, 3, &["last"]);
+        assert_eq!(work(&mut cluster, 3), expected);
+    }
+}
+
+#[test]
+fn reset_holds_although_the_share_coordinator_hears_late_of_a_new_leader() {
+    let mut cluster = cluster();
+    place_group(&mut cluster);
+    produce(&mut cluster, 2, &["early"]);
+    cluster.cut_controllers(4);
+    with_client(&mut cluster, 1, |mut client| async move { place(&mut client, TOPIC, &[3, 2]).await });
+    produce(&mut cluster, 3, &["passed", "passed"]);
+    let network = Arc::clone(&cluster.network);
+    cluster.spawn(async move { reset(connect(&network, 1).await.unwrap(), 3).await });
+    cluster.run_for(Duration::from_millis(1500));
+    cluster.restore_controllers(4);
+    cluster.run_for(Duration::from_secs(30));
+    produce(&mut cluster, 3, &["next"]);
+    assert_eq!(work(&mut cluster, 3), ["next"]);
+}
+
+#[test]
+fn lag_is_not_described_while_the_high_watermark_of_a_new_leader_is_behind() {
+    let mut cluster = cluster_with(&[("min.insync.replicas", "2")]);
+    place_group(&mut cluster);
+    // The follower would hear of the high watermark only with the response to its next fetch.
+    produce(&mut cluster, 2, &["waiting"]);
+    cluster.kill(2);
+    cluster.run_for(Duration::from_secs(5));
+    let lag = with_client(&mut cluster, 1, |mut client| async move { client.share_lag(GROUP, TOPIC, 0).await });
+    assert_eq!(lag.unwrap(), Err(ErrorCode::OffsetNotAvailable.code()));
 }
 
 #[test]

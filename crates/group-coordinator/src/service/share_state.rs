@@ -184,7 +184,7 @@ impl GroupCoordinator {
             .map(|&StartOffset { partition, offset, .. }| async move {
                 let call = async {
                     let stored = match progress {
-                        Progress::Kept => persister.progress(&lock.group_id, partition).await?.0,
+                        Progress::Kept => persister.corrected_start_offset(&lock.group_id, partition).await?,
                         Progress::Replaced => UNINITIALIZED_START_OFFSET,
                     };
                     let offset = if stored == UNINITIALIZED_START_OFFSET { offset } else { stored };

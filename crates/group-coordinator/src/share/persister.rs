@@ -40,6 +40,14 @@ pub trait SharePersister: Clone + Send + Sync + 'static {
         partition: (TopicId, PartitionIndex),
     ) -> impl Future<Output = Result<(i64, i32), GroupError>> + Send;
 
+    /// Reads the start offset, or -1, and lowers it to the first new record if the log has lost records before it. An
+    /// initialization hides that loss from the leader. This may need the leader of the partition.
+    fn corrected_start_offset(
+        &self,
+        group_id: &Arc<str>,
+        partition: (TopicId, PartitionIndex),
+    ) -> impl Future<Output = Result<i64, GroupError>> + Send;
+
     /// Deletes the state of a share partition. Succeeds if there is none.
     fn delete_state(
         &self,

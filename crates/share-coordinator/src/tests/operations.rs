@@ -122,6 +122,15 @@ async fn initializing_again_drops_the_batches_and_fences_the_earlier_state() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn initialization_fences_the_writes_of_a_leader_that_knows_only_an_earlier_epoch() {
+    let broker = Broker::start(500).await;
+    broker.initialize(key(0)).await;
+    let by = |epoch| StateUpdate { leader_epoch: LeaderEpoch(epoch), is_epoch_current: true, ..update(10, &[]) };
+    assert_eq!(broker.coordinator.write(key(0), by(0)).await, Err(ShareStateError::FENCED_LEADER_EPOCH));
+    assert_eq!(broker.coordinator.write(key(0), by(1)).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn late_write_lowers_neither_the_start_offset_nor_the_count() {
     let broker = Broker::start(500).await;
     broker.initialize(key(0)).await;

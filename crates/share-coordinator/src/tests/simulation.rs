@@ -176,7 +176,7 @@ fn operation() -> impl Strategy<Value = Operation> {
             StateUpdate {
                 state_epoch,
                 leader_epoch: LeaderEpoch(epoch),
-                is_epoch_current: true,
+                is_epoch_current: false,
                 start_offset,
                 delivery_complete_count: 0,
                 state_batches,

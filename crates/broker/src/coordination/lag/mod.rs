@@ -55,7 +55,7 @@ pub(crate) struct LagMonitor {
     replicas: Arc<ReplicaManager>,
     peers: Arc<BrokerConnections>,
     groups: GroupCoordinator,
-    share_state: ShareStatePersister,
+    pub(super) share_state: ShareStatePersister,
     denied_topics: DeniedTopics,
     searches: Mutex<Searches>,
     /// Filled by [`sampling::run`].
@@ -269,7 +269,8 @@ fn describe_partition(
 ) -> Result<LagPartitionResult, PartitionError> {
     partition.check_leadership(None)?;
     // With a high watermark that is too low, a group would seem to have less to do than it has.
-    if !offsets.is_empty() && partition.leader_epoch().is_some_and(|epoch| partition.is_high_watermark_behind(epoch)) {
+    let wants_lag = epochs.is_empty() || !offsets.is_empty();
+    if wants_lag && partition.leader_epoch().is_some_and(|epoch| partition.is_high_watermark_behind(epoch)) {
         return Ok(LagPartitionResult { error_code: ErrorCode::OffsetNotAvailable.code(), ..Default::default() });
     }
     // Read first, so that the last stable offset is not past the high watermark.

@@ -27,6 +27,10 @@ pub(crate) trait StateOperation: Clone + Send + Sync + 'static {
 
     /// Starts the operation on this broker.
     fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<Self::Output>;
+    /// Whether the result would be wrong with a leader epoch that has ended.
+    fn needs_committed_metadata(&self) -> bool {
+        false
+    }
     /// The output if no state is stored at all.
     fn output_without_state() -> Self::Output;
 
@@ -97,6 +101,11 @@ impl StateOperation for InitialState {
 
     fn start(self, coordinator: &ShareCoordinator, key: SharePartitionKey) -> StateFuture<()> {
         coordinator.initialize(key, self)
+    }
+
+    fn needs_committed_metadata(&self) -> bool {
+        // No epoch ends before the offset 0.
+        self.start_offset > 0
     }
 
     fn into_data(self) -> PartitionData<Self> {

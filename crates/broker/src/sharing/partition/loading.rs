@@ -49,6 +49,10 @@ impl SharePartition {
         let (mut read_in, mut stored) = self.read_first(leader_epoch).await.map_err(failed)?;
         let delivered_in = (read_in < self.leading_since).then_some(read_in);
         let window = loop {
+            // This leader has yet to hear of a later epoch, so its log says nothing about these offsets.
+            if stored.offsets_epoch > Some(leader_epoch) {
+                return Err(Some(ErrorCode::NotLeaderOrFollower));
+            }
             let (window, is_initialized) = self.restore(&stored, delivered_in).await?;
             if read_in == leader_epoch && !is_initialized {
                 break window;

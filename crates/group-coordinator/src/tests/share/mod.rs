@@ -110,6 +110,10 @@ impl SharePersister for MemoryPersister {
             .map_or((-1, -1), |(_, start_offset)| (*start_offset, self.complete_count.load(Ordering::Relaxed))))
     }
 
+    async fn corrected_start_offset(&self, group_id: &Arc<str>, partition: Partition) -> Result<i64, GroupError> {
+        Ok(self.progress(group_id, partition).await?.0)
+    }
+
     async fn delete_state(&self, _: &Arc<str>, partition: Partition) -> Result<(), GroupError> {
         self.reach(partition).await?;
         self.states.lock().unwrap().remove(&partition);
