@@ -97,6 +97,18 @@ async fn topic_id(client: &mut Client) -> Uuid {
     topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().topic_id
 }
 
+/// The queue's leader epoch, as soon as `leader` leads it.
+async fn await_leader_epoch(client: &mut Client, leader: i32) -> i32 {
+    loop {
+        let topics = client.metadata().await.unwrap().topics;
+        let partition = &topics.iter().find(|topic| topic.name.as_deref() == Some(TOPIC)).unwrap().partitions[0];
+        if partition.leader_id == leader {
+            return partition.leader_epoch;
+        }
+        sleep(RETRY).await;
+    }
+}
+
 struct Worker {
     leader: Client,
     session: ShareSession,
@@ -333,8 +345,8 @@ fn finish_as_with_kafka(cluster: &mut Cluster, last_offset: i64, is_reloaded: bo
         assert_eq!(response.results[0].partitions[0].error_code, 0);
         let partitions = vec![write_share_group_state_request::PartitionData {
             state_epoch,
-            // No leader has such an epoch, so the stored one of the offsets tells nothing.
-            leader_epoch: i32::MAX,
+            // Kafka stores no epoch of the offsets. That of the present leader tells that leader just as little.
+            leader_epoch: await_leader_epoch(&mut coordinator, 3).await,
             state_batches: vec![StateBatch { first_offset: 0, last_offset, delivery_state: 2, delivery_count: 1 }],
             ..Default::default()
         }];
