@@ -26,6 +26,23 @@ final class DohleNode implements Node {
         this.files = files;
     }
 
+    /**
+     * Kills the nodes that have outlived their test, which it knows by their settings in {@code folder}. A remembered
+     * process id would not do: a long class uses up all ids, and that of a dead node may then belong to another broker.
+     */
+    static void killAllIn(Path folder) {
+        ProcessHandle.allProcesses()
+            .filter(process -> hasSettingsIn(folder, process))
+            .forEach(ProcessHandle::destroyForcibly);
+    }
+
+    private static boolean hasSettingsIn(Path folder, ProcessHandle process) {
+        List<String> arguments = process.info().arguments().map(List::of).orElse(List.of());
+        int option = arguments.size() - 2;
+        return option >= 0 && arguments.get(option).equals("--config")
+            && arguments.get(option + 1).startsWith(folder + File.separator);
+    }
+
     /** Formats the node's folders with the feature levels of the test, whose defaults are not those of the binary. */
     @Override
     public void format(Format format) throws IOException, InterruptedException {
@@ -70,8 +87,6 @@ final class DohleNode implements Node {
         RequestLog.follow(files.output);
         Process started = launch(List.of(binary, "server", "--config", files.settings.toString()));
         process = started;
-        Path mark = Path.of(Settings.required("processes"), Long.toString(started.pid()));
-        Files.createFile(mark);
         long end = System.nanoTime() + TimeUnit.SECONDS.toNanos(START_SECONDS);
         while (!answers()) {
             if (!started.isAlive()) {

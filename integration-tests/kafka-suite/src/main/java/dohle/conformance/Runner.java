@@ -12,7 +12,6 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
-import java.util.stream.Stream;
 import org.apache.kafka.common.utils.Utils;
 
 /** Runs test classes, each in its own JVM, and cleans up after them. */
@@ -29,7 +28,6 @@ final class Runner implements AutoCloseable {
     private final Path logs;
     private final boolean requests;
     private final Path folder;
-    private final Path processes;
     private Process kafkaHost;
     private String kafkaHostPort;
     private int classesOfHost;
@@ -50,7 +48,6 @@ final class Runner implements AutoCloseable {
         Path memory = Path.of("/dev/shm");
         folder = Files.isWritable(memory)
             ? Files.createTempDirectory(memory, "conformance-") : Files.createTempDirectory("conformance-");
-        processes = Files.createDirectory(folder.resolve("processes"));
     }
 
     /** Runs the tests and returns their results. */
@@ -71,7 +68,7 @@ final class Runner implements AutoCloseable {
             Files.deleteIfExists(current);
             testJvm = start(work, results, current, data, log);
             hung = !awaitEnd(test, testJvm, results, current, log);
-            endLeftovers();
+            DohleNode.killAllIn(folder);
             Utils.delete(data.toFile());
             Files.createDirectories(data);
             if (hung && kafkaHost != null) {
@@ -94,7 +91,6 @@ final class Runner implements AutoCloseable {
         setting(command, "requests", Boolean.toString(requests));
         setting(command, "results", results.toString());
         setting(command, "current", current.toString());
-        setting(command, "processes", processes.toString());
         setting(command, "dohle", Settings.required("dohle"));
         if (kafkaHostPort != null) {
             setting(command, "kafka-host", kafkaHostPort);
@@ -168,20 +164,6 @@ final class Runner implements AutoCloseable {
             .waitFor(20, TimeUnit.SECONDS);
     }
 
-    /** Kills nodes that are still running after their test. */
-    private void endLeftovers() throws IOException {
-        // The process id may have been reused by another program.
-        String binary = Path.of(Settings.required("dohle")).toAbsolutePath().toString();
-        try (Stream<Path> marks = Files.list(processes)) {
-            for (Path mark : marks.toList()) {
-                ProcessHandle.of(Long.parseLong(mark.getFileName().toString()))
-                    .filter(process -> process.info().command().filter(binary::equals).isPresent())
-                    .ifPresent(ProcessHandle::destroyForcibly);
-                Files.delete(mark);
-            }
-        }
-    }
-
     private void ensureKafkaHost() throws IOException {
         if (kafkaHost != null && kafkaHost.isAlive() && classesOfHost < CLASSES_PER_HOST) {
             classesOfHost++;
@@ -231,7 +213,7 @@ final class Runner implements AutoCloseable {
             testJvm.destroyForcibly();
         }
         endKafkaHost();
-        endLeftovers();
+        DohleNode.killAllIn(folder);
         Utils.delete(folder.toFile());
     }
 }
