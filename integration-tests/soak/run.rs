@@ -248,8 +248,10 @@ impl Run {
             logs::append(&self.out, &name, &lines)?;
             let errors = lines.iter().filter(|line| logs::is_unexplained(line, fault));
             problems.extend(errors.map(|line| format!("{name} has logged an unexplained error: {line}")));
-            problems
-                .extend((has_exited && (id.is_none() || id != self.may_exit)).then(|| format!("{name} has exited")));
+            if has_exited && (id.is_none() || id != self.may_exit) {
+                // Only the status tells a crash without last words from a signal of another program.
+                problems.push(format!("{name} has exited with {}", node.wait_for_exit()?.0));
+            }
             self.logged.extend(lines.into_iter().filter_map(|line| Some((id?, line))));
         }
         if let Some(problem) = problems.first() {
