@@ -14,14 +14,16 @@ import java.util.stream.Collectors;
 final class SliceCommand {
     /**
      * Tests that pass only by chance, and so are in no slice. Three expect the error that the client reports after its
-     * broker was down for seconds. After a quicker restart, it usually reports the lost connection instead. The last one
-     * creates a topic and then waits until it does not exist, so it passes only while the creation is under way.
+     * broker was down for seconds. After a quicker restart, it usually reports the lost connection instead. The fourth
+     * creates a topic and then waits until it does not exist, so it passes only while the creation is under way. The
+     * last one takes about as long as the runner allows, also with Kafka.
      */
     private static final Set<String> RACY_METHODS = Set.of(
         "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementAsync",
         "testLeaderRestartWithoutLeadershipChangeExplicitAcknowledgementSync",
         "testLeaderRestartWithoutLeadershipChangeImplicitAcknowledgement",
-        "testCannotSendToInternalTopic");
+        "testCannotSendToInternalTopic",
+        "testVersionProbingUpgrade");
 
     private SliceCommand() {}
 
