@@ -1,20 +1,23 @@
 //! The production implementation: the operating system's files, clock and randomness, and a thread pool.
 #![expect(clippy::disallowed_methods, reason = "this module implements the abstractions of the operating system")]
 
-use std::collections::{BTreeSet, VecDeque};
+mod thread_pool;
+
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::buffer::spare_capacity;
 use rustix::fs::FlockOperation;
 
+pub use self::thread_pool::ThreadPool;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
-use crate::{Environment, Offload, Randomness, WallClock, os};
+use crate::{Environment, Randomness, WallClock, os};
 
 impl Environment {
     /// Creates the production environment. `data` runs connections; `control` runs the quorum and lifecycle.
@@ -35,12 +38,6 @@ impl Environment {
 
 /// For work that belongs to no other pool. Blocked threads use no CPU.
 const OFFLOAD_THREADS_MAX: usize = 16;
-/// How long an idle thread waits for work before it exits.
-const IDLE_THREAD_LIFE: Duration = Duration::from_secs(10);
-/// How often a pool without any thread tries to start one, and the pause between two attempts: other processes may use
-/// up all threads for a while.
-const START_ATTEMPTS_MAX: u32 = 100;
-const START_PAUSE: Duration = Duration::from_millis(50);
 
 /// The operating system's file system.
 #[derive(Debug)]
@@ -368,141 +365,9 @@ impl Randomness for LiveRandomness {
     }
 }
 
-type Job = Box<dyn FnOnce() + Send>;
-
-/// A thread pool that starts threads on demand and lets idle ones exit.
-#[derive(Debug)]
-pub struct ThreadPool(Arc<Shared>);
-
-#[derive(Default)]
-struct Queue {
-    jobs: VecDeque<Job>,
-    idle: usize,
-    threads: usize,
-}
-
-struct Shared {
-    name: &'static str,
-    threads_max: usize,
-    queue: Mutex<Queue>,
-    work: Condvar,
-}
-
-impl std::fmt::Debug for Shared {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Shared")
-            .field("name", &self.name)
-            .field("threads_max", &self.threads_max)
-            .finish_non_exhaustive()
-    }
-}
-
-impl ThreadPool {
-    /// Creates a pool of at most `threads_max` threads, at least one. Threads are started when there is work.
-    #[must_use]
-    pub fn new(name: &'static str, threads_max: usize) -> Self {
-        Self(Arc::new(Shared { name, threads_max: threads_max.max(1), queue: Mutex::default(), work: Condvar::new() }))
-    }
-}
-
-impl Offload for ThreadPool {
-    fn spawn(&self, work: Job) {
-        let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.jobs.push_back(work);
-        if queue.idle >= queue.jobs.len() {
-            self.0.work.notify_one();
-        } else if queue.threads < self.0.threads_max {
-            let mut attempts = 0;
-            while let Err(error) = self.0.start_thread() {
-                if queue.threads > 0 {
-                    tracing::warn!(%error, "cannot start another thread");
-                    return;
-                }
-                // Nobody else would do the work.
-                assert!(attempts < START_ATTEMPTS_MAX, "cannot start a thread for blocking work: {error}");
-                attempts += 1;
-                self.pause(START_PAUSE);
-            }
-            queue.threads += 1;
-        }
-    }
-
-    fn pool(&self, name: &'static str, threads_max: usize) -> Arc<dyn Offload> {
-        Arc::new(Self::new(name, threads_max))
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "the thread belongs to this pool")]
-    fn pause(&self, time: Duration) {
-        std::thread::sleep(time);
-    }
-}
-
-impl Shared {
-    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
-        let shared = Arc::clone(self);
-        let builder = std::thread::Builder::new().name(self.name.to_owned()).stack_size(512 * 1024);
-        builder.spawn(move || shared.run()).map(drop)
-    }
-
-    fn run(self: &Arc<Self>) {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            if let Some(job) = queue.jobs.pop_front() {
-                drop(queue);
-                if std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).is_err() {
-                    tracing::error!("offloaded work panicked");
-                }
-                queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-                continue;
-            }
-            queue.idle += 1;
-            let (next, waited) =
-                self.work.wait_timeout(queue, IDLE_THREAD_LIFE).unwrap_or_else(PoisonError::into_inner);
-            queue = next;
-            queue.idle -= 1;
-            // The last thread stays, because a new one may not start when it is needed, unless nobody uses the pool any
-            // more.
-            let is_abandoned = Arc::strong_count(self) == queue.threads;
-            if waited.timed_out() && queue.jobs.is_empty() && (queue.threads > 1 || is_abandoned) {
-                queue.threads -= 1;
-                return;
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::OffloadExt;
-
-    #[tokio::test]
-    async fn offloaded_work_returns_its_result() {
-        let pool = ThreadPool::new("test", 2);
-        let results = futures_join(&pool).await;
-        assert_eq!(results, (0..50).sum::<u64>());
-    }
-
-    #[tokio::test]
-    async fn blocked_pool_delays_no_other_one() {
-        let pool = ThreadPool::new("test", 1);
-        let (release, blocked) = std::sync::mpsc::channel::<()>();
-        let waiting = pool.run(move || blocked.recv());
-        let queued = pool.run(|| ());
-        pool.pool("other", 0).run(|| ()).await;
-        release.send(()).unwrap();
-        waiting.await.unwrap();
-        queued.await;
-    }
-
-    async fn futures_join(pool: &ThreadPool) -> u64 {
-        let jobs: Vec<_> = (0..50).map(|n| pool.run(move || n)).collect();
-        let mut sum = 0;
-        for job in jobs {
-            sum += job.await;
-        }
-        sum
-    }
 
     #[test]
     fn loaded_region_is_in_memory() {
