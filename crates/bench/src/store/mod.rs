@@ -182,4 +182,26 @@ mod tests {
         assert_eq!(store.served_chunk_bytes(), 1_000_000);
         assert!(store.download(&["1.log"], 1).is_err());
     }
+
+    #[test]
+    fn listing_leaves_out_the_objects_of_subfolders_only_with_a_delimiter() {
+        let store = Store::start(None, Chunks::Kept).unwrap();
+        for key in ["topic/manifest", "topic/segment/0.log", "other/manifest"] {
+            store.insert(key, b"abc").unwrap();
+        }
+        let list = |query: &str| {
+            let (mut link, mut body) =
+                (Link::new(TcpStream::connect(store.address).unwrap(), None).unwrap(), Vec::new());
+            link.write(&format!("GET /{BUCKET}?list-type=2&{query} HTTP/1.1\r\n\r\n")).unwrap();
+            let head = link.read_head().unwrap();
+            link.read_body(head.body_bytes().unwrap(), &mut body).unwrap();
+            String::from_utf8(body).unwrap()
+        };
+        let all = list("prefix=topic%2F");
+        assert!(all.contains("<Key>topic/segment/0.log</Key><Size>3</Size>"), "{all}");
+        assert!(!all.contains("<Prefix>") && !all.contains("other"), "{all}");
+        let top = list("delimiter=%2F&prefix=topic%2F");
+        assert!(top.contains("<Key>topic/manifest</Key>") && top.contains("<Prefix>topic/segment/</Prefix>"), "{top}");
+        assert!(!top.contains("0.log"), "{top}");
+    }
 }

@@ -65,12 +65,19 @@ fn put(link: &mut Link, contents: &Contents, key: &str, head: &Head) -> Result<R
     Ok(Response::Written(object.version))
 }
 
+/// Without a delimiter, it lists the objects in all subfolders. A broker looks for its uploads in that way.
 fn list(contents: &Contents, query: &str) -> Response {
-    let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default().replace("%2F", "/");
+    let parameter = |name: &str| {
+        let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+        Some(value.replace("%2F", "/"))
+    };
+    let (prefix, delimiter) = (parameter("prefix").unwrap_or_default(), parameter("delimiter"));
     let entry = |(key, Object { size_bytes, .. }): (&String, &Object)| {
         let time = "<LastModified>2000-01-01T00:00:00Z</LastModified>";
-        Some(match key.strip_prefix(&prefix)?.split_once('/') {
-            Some((folder, _)) => format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"),
+        let name = key.strip_prefix(&prefix)?;
+        let folder = delimiter.as_deref().and_then(|delimiter| Some(&name[..name.find(delimiter)? + delimiter.len()]));
+        Some(match folder {
+            Some(folder) => format!("<CommonPrefixes><Prefix>{prefix}{folder}</Prefix></CommonPrefixes>"),
             None => format!("<Contents><Key>{key}</Key><Size>{size_bytes}</Size>{time}</Contents>"),
         })
     };
