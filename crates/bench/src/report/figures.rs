@@ -62,7 +62,7 @@ pub(super) fn is_behind(times_better: Finding) -> bool {
 pub(super) fn comparison(times_better: Option<Finding>) -> String {
     match times_better {
         None => "not compared".to_owned(),
-        Some(finding) if finding.is_saturated => reason_for_no_claim(finding).to_owned(),
+        Some(finding) if finding.is_saturated => "not compared".to_owned(),
         Some(finding) if !finding.is_stable => smallest_ratio(finding),
         Some(finding) if is_behind(finding) => format!("{}x worse", round_number(1.0 / finding.value)),
         Some(finding) if finding.value > PAR => format!("{}x better", round_number(finding.value)),

@@ -24,7 +24,8 @@ const DETAILS: &str = "\
     - The mostly idle cluster has TLS, and gets 20 records a second. It shows what partitions cost.\n\
     - The killed leader is not the controller, and Kafka's pause is its default `broker.session.timeout.ms`.\n\
     - A start lasts until the first acknowledged record. Except for start and failover, Kafka is warmed with each load.\n\
-    - A figure is the median of its rounds, or their range if they spread by more than a fifth. Then the closest ends are compared.\n";
+    - A figure is the median of its rounds. If they spread by more than a fifth, it is a range: their quartiles, or all of fewer than five rounds.\n  \
+    With five rounds or more, \"at least\" compares the closest ends of the two spreads. A single round may lie outside them.\n";
 
 /// The table of the first page, with further lines and with details.
 pub(super) fn page(results: &Results) -> String {
@@ -66,7 +67,8 @@ fn table(results: &Results, lines: &[Headline]) -> String {
     }
     let _ = writeln!(text, "\n{LOADS}");
     if has_saturated {
-        text += "Where a broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
+        text +=
+            "Where either broker saturates the machine, latencies are not compared, and the machine caps its CPU.\n";
     }
     if has_cold {
         text += "† Kafka's cost was not yet steady.\n";
@@ -145,7 +147,8 @@ mod tests {
 
     #[test]
     fn latencies_have_no_ratio_if_either_broker_saturates_the_machine() {
-        for (ours, kafka, expected) in [(50.0, 5.0, "saturated"), (5.0, 50.0, "saturated"), (50.0, 30.0, "3.0x better")]
+        for (ours, kafka, expected) in
+            [(50.0, 5.0, "not compared"), (5.0, 50.0, "not compared"), (50.0, 30.0, "3.0x better")]
         {
             let mut results = measured("cluster-10k", "p99_ms", [3.0; 5]);
             results.cases[0].spec.metrics.push(machine_idle());
@@ -154,7 +157,7 @@ mod tests {
             }
             let text = page(&results);
             assert!(text.contains(&format!("| 3.0 ms | 9.0 ms | {expected} |")), "{text}");
-            assert_eq!(text.contains("saturates the machine"), expected == "saturated");
+            assert_eq!(text.contains("saturates the machine"), expected == "not compared");
         }
     }
 
