@@ -56,6 +56,7 @@ impl Run {
         let cluster = Cluster::start(&equipment)?;
         let observer = Observer::new(&cluster.nodes.bootstrap())?;
         wait_for("all brokers", RECOVERY_MAX, || Ok((observer.brokers()? == NODES.len()).then_some(())))?;
+        observer.await_tiering()?;
         topics::create(&observer)?;
         let mirror = mirror::start(&cluster)?;
         let mut audit = Audit::new(cluster.nodes.bootstrap(), mirror.bootstrap());

@@ -94,6 +94,19 @@ impl Observer {
         }
     }
 
+    /// Waits until a tiered topic can be created. A new cluster refuses that until all controllers have registered,
+    /// which may happen after its brokers are ready.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or still refuses after [`PATIENCE`].
+    pub fn await_tiering(&self) -> Result<()> {
+        let topic = NewTopic::new("only-validated", 1, TopicReplication::Fixed(1)).set("remote.storage.enable", "true");
+        wait_for("the cluster to accept tiered topics", PATIENCE, || {
+            let answers = self.runtime.block_on(self.admin.create_topics([&topic], &options().validate_only(true)));
+            answers.ok()?.pop()?.ok().map(drop)
+        })
+    }
+
     /// Deletes a topic.
     ///
     /// # Errors

@@ -222,6 +222,7 @@ fn every_panel_and_alert_finds_data(program: &Path) -> Result<()> {
     // Only a node with a limit has budgets.
     let mut nodes = builder.node(1, |node| node.set("memory.limit.bytes=1073741824")).start()?;
     let observer = Observer::new(&nodes.bootstrap())?;
+    observer.await_tiering()?;
     observer.create_topic("orders", 3, &[("remote.storage.enable", "true")])?;
     observer.send_numbered("orders", 1, "order", 7)?;
     observer.records("orders")?;

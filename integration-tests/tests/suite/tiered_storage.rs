@@ -74,6 +74,7 @@ impl Site<'_> {
                 dohle(&raise).ok().filter(|it| it.status.success())
             })?;
         }
+        observer.await_tiering()?;
         observer.create_topic(TOPIC, PARTITIONS, &TOPIC_SETTINGS)?;
         let written = writing::write_through_kills(self).context("writing")?;
         let ends = wait_for("all records to leave the disks", PATIENCE, || {
