@@ -601,4 +601,4 @@ tests:
         exp_alerts:
           - exp_labels: { job: kafka, instance: a }
             exp_annotations:
-              summary: "a deletes nothing by time: its clock is far from most other brokers'"
+              summary: "The clock of a is far from most other brokers'"

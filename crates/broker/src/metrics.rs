@@ -271,7 +271,7 @@ metrics! {
     REPAIRED_SEGMENTS = Counter "dohle_repaired_segments_total" [],
         "The segments that this broker has replaced, or whose indexes or leader epochs a check has rebuilt.";
     CLOCK_LEAD = Gauge "dohle_clock_ahead_seconds" [],
-        "By how much this broker's clock is ahead of most other brokers', if that keeps it from deleting by time. Otherwise 0.";
+        "By how much this broker's clock is ahead of most other brokers', if that is more than five minutes. Otherwise 0.";
     CLOCK_LAG = Gauge "dohle_clock_behind_seconds" [],
         "By how much this broker's clock is behind most other brokers', if it uses their time instead. Otherwise 0.";
     MEMORY_BUDGET_USE = Gauge "dohle_memory_budget_used_ratio" ["budget"],

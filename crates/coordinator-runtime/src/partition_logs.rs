@@ -109,9 +109,10 @@ pub trait PartitionLogs: Send + Sync + 'static {
     /// records have made them redundant, so it is also correct to keep them, which is the default.
     fn delete_records(&self, _led: LedPartition, _offset: i64) {}
 
-    /// Whether state in the partition may expire by this time of the wall clock, in milliseconds since 1970.
-    fn trusts_time(&self, _partition: i32, _now_ms: i64) -> bool {
-        true
+    /// The time by which state in the partition may expire while the wall clock shows `now_ms`, both in milliseconds
+    /// since 1970. It is earlier if a clock may be wrong, and `None` if nothing tells the right time.
+    fn expiry_time_ms(&self, _partition: i32, now_ms: i64) -> Option<i64> {
+        Some(now_ms)
     }
 
     /// The codec for new batches.

@@ -342,11 +342,13 @@ impl<C: Coordinator> Shard<C> {
     async fn decide_timers(&mut self, until: Instant) {
         while let Some(timer) = self.timers.pop_expired(until) {
             let ShardOptions { logs, led, clock, .. } = &*self.options;
-            if C::deletes_by_time(&timer) && !logs.trusts_time(led.partition, clock.now_ms()) {
-                self.timers.change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE));
-                continue;
+            let now_ms = clock.now_ms();
+            let wall_ms =
+                if C::deletes_by_time(&timer) { logs.expiry_time_ms(led.partition, now_ms) } else { Some(now_ms) };
+            match wall_ms {
+                Some(wall_ms) => self.decide_at(Input::Timer(timer), wall_ms).await,
+                None => self.timers.change(TimerChange::Set(timer, Instant::now() + WRONG_CLOCK_PAUSE)),
             }
-            self.decide(Input::Timer(timer)).await;
         }
     }
 
@@ -414,12 +416,17 @@ impl<C: Coordinator> Shard<C> {
 
     /// Decides one input and adds its records and replies to the turn.
     async fn decide(&mut self, input: Input<C>) {
+        self.decide_at(input, self.options.clock.now_ms()).await;
+    }
+
+    /// Like [`Self::decide`], with this time of the wall clock.
+    async fn decide_at(&mut self, input: Input<C>, wall_ms: i64) {
         let alone = self.coordinator.needs_settled_state(&input);
         if alone {
             // If the append fails, the state is settled as well.
             let _ = self.append_turn().await;
         }
-        let now = Now { instant: Instant::now(), wall_ms: self.options.clock.now_ms() };
+        let now = Now { instant: Instant::now(), wall_ms };
         let is_request = matches!(input, Input::Request(_));
         if let Some(meter) = &self.meter {
             self.effects.memory = meter.allowance();

@@ -59,8 +59,8 @@ pub(crate) enum GroupRequest {
     CopyOffsets(Vec<CopiedCommit>, TopicFilter, Responder<Vec<ErrorCode>>),
     /// Lists the offsets in these topics that clients have committed since a time, and their share partitions.
     OwnOffsets(Arc<BTreeMap<TopicId, i64>>, Responder<Vec<OwnOffset>>),
-    /// Checks for expired offsets, including those of these mirror topics.
-    ExpireCopies(Arc<BTreeSet<TopicId>>, Responder<()>),
+    /// Checks for offsets that have expired at this time, including those of these mirror topics.
+    ExpireCopies(Arc<BTreeSet<TopicId>>, i64, Responder<()>),
     /// The cluster has these further truncations.
     Truncated(Arc<Truncations>, Responder<()>),
     Fetch(Fetch, Responder<OffsetFetchResponseGroup>),

@@ -267,8 +267,8 @@ impl ShardState {
             GroupRequest::OwnOffsets(topics, responder) => {
                 context.effects.reply(responder, offsets.own(groups, &topics))
             }
-            GroupRequest::ExpireCopies(topics, responder) => {
-                offsets.expire(groups, context, &topics);
+            GroupRequest::ExpireCopies(topics, now_ms, responder) => {
+                offsets.expire(groups, context, &topics, now_ms);
                 context.effects.reply_at_once(responder, ());
             }
             GroupRequest::Truncated(truncations, responder) => {
@@ -351,7 +351,7 @@ impl ShardState {
             GroupTimer::AssignmentInterval { group_id } => consumer_groups.assignment_interval_ended(groups, &group_id),
             GroupTimer::Truncations => offsets.follow_truncations(context, &context.cluster.truncations()),
             GroupTimer::Expiry => {
-                offsets.expire(groups, context, &BTreeSet::new());
+                offsets.expire(groups, context, &BTreeSet::new(), context.now.wall_ms);
                 schedule_expiry(context);
             }
         }

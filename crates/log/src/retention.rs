@@ -24,16 +24,25 @@ pub struct RemovedFiles(pub Vec<PathBuf>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
     /// `retention.bytes` and `retention.ms`
-    BySizeAndAge,
+    BySizeAndAge {
+        /// The time at which the age is measured, in milliseconds since 1970.
+        now_ms: i64,
+    },
     /// Only `retention.bytes`, because the clock may be wrong.
     BySize,
 }
 
-/// The size in bytes and the age in milliseconds beyond which segments are deleted. A negative number is no limit.
-#[derive(Clone, Copy)]
+/// The size and the age beyond which segments are deleted.
+#[derive(Clone, Copy, Default)]
 struct Limits {
-    size_bytes: i64,
+    size_bytes: Option<u64>,
+    age: Option<AgeLimit>,
+}
+
+#[derive(Clone, Copy)]
+struct AgeLimit {
     age_ms: i64,
+    now_ms: i64,
     /// Whether the records stay in the bucket. One from the future then does not keep its segment (KAFKA-20609).
     is_local: bool,
 }
@@ -46,14 +55,14 @@ enum Age {
 }
 
 impl Limits {
-    fn age_of(self, segment: &Segment, now_ms: i64) -> io::Result<Age> {
-        if self.age_ms < 0 {
+    fn age_of(self, segment: &Segment) -> io::Result<Age> {
+        let Some(AgeLimit { age_ms, now_ms, is_local }) = self.age.filter(|limit| limit.age_ms >= 0) else {
             return Ok(Age::Retained);
-        }
-        let age_at =
-            |time_ms: i64| if now_ms.saturating_sub(time_ms) > self.age_ms { Age::Expired } else { Age::Retained };
+        };
+
+        let age_at = |time_ms: i64| if now_ms.saturating_sub(time_ms) > age_ms { Age::Expired } else { Age::Retained };
         let is_from_future = segment.max_timestamp().0 > now_ms;
-        if self.is_local && is_from_future {
+        if is_local && is_from_future {
             return Ok(age_at(segment.modified_ms()?));
         }
         if age_at(segment.newest_ms()?) == Age::Retained {
@@ -73,7 +82,7 @@ impl PartitionLog {
     /// # Errors
     /// Returns the disk's error.
     pub fn delete_old_segments(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<RemovedFiles> {
-        self.remove_old_segments(high_watermark, Expiry::BySizeAndAge, now_ms, None)
+        self.remove_old_segments(high_watermark, Expiry::BySizeAndAge { now_ms }, now_ms, None)
     }
 
     /// Like [`Self::delete_old_segments`], but gives `keeper` the segments that still had readable records.
@@ -88,7 +97,7 @@ impl PartitionLog {
         keeper: Option<&mut TruncationKeeper>,
     ) -> io::Result<RemovedFiles> {
         let segments = Arc::clone(&self.reader.segments.load());
-        let mut count = self.deletable(&segments, self.retention_limits(expiry), high_watermark, now_ms)?;
+        let mut count = self.deletable(&segments, self.retention_limits(expiry), high_watermark)?;
         if count == 0 {
             return Ok(RemovedFiles::default());
         }
@@ -120,11 +129,16 @@ impl PartitionLog {
     fn retention_limits(&self, expiry: Expiry) -> Limits {
         let config = &self.config;
         let is_uploaded = config.remote_storage_enable && !config.remote_log_copy_disable;
-        if config.cleanup_policy.delete && !is_uploaded && !self.reader.has_remote_records() {
-            let age_ms = if expiry == Expiry::BySizeAndAge { config.retention_ms } else { -1 };
-            Limits { size_bytes: config.retention_bytes, age_ms, is_local: false }
-        } else {
-            Limits { size_bytes: -1, age_ms: -1, is_local: false }
+        if !config.cleanup_policy.delete || is_uploaded || self.reader.has_remote_records() {
+            return Limits::default();
+        }
+
+        let size_bytes = u64::try_from(config.retention_bytes).ok();
+        match expiry {
+            Expiry::BySizeAndAge { now_ms } => {
+                Limits { size_bytes, age: Some(AgeLimit { age_ms: config.retention_ms, now_ms, is_local: false }) }
+            }
+            Expiry::BySize => Limits { size_bytes, age: None },
         }
     }
 
@@ -132,9 +146,9 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Returns the disk's error.
-    pub fn retained_start(&self, expiry: Expiry, now_ms: i64) -> io::Result<Offset> {
+    pub fn retained_start(&self, expiry: Expiry) -> io::Result<Offset> {
         let (segments, end) = (self.reader.segments.load_full(), self.reader.log_end_offset());
-        let expired = self.deletable(&segments, self.retention_limits(expiry), end, now_ms)?;
+        let expired = self.deletable(&segments, self.retention_limits(expiry), end)?;
         let first_retained = segments.get(expired).map_or(end, |segment| segment.base_offset());
         Ok(first_retained.max(self.reader.log_start_offset()))
     }
@@ -172,11 +186,10 @@ impl PartitionLog {
     pub fn locally_expired_end(&mut self, high_watermark: Offset, now_ms: i64) -> io::Result<Offset> {
         let segments = self.reader.segments.load_full();
         let limits = Limits {
-            size_bytes: self.config.local_retention_bytes(),
-            age_ms: self.config.local_retention_ms(),
-            is_local: true,
+            size_bytes: u64::try_from(self.config.local_retention_bytes()).ok(),
+            age: Some(AgeLimit { age_ms: self.config.local_retention_ms(), now_ms, is_local: true }),
         };
-        let count = self.deletable(&segments, limits, high_watermark, now_ms)?;
+        let count = self.deletable(&segments, limits, high_watermark)?;
         // While uploads fail, each further roll would only add a small segment.
         if count == 1 && segments.len() == 1 {
             self.roll(now_ms)?;
@@ -223,15 +236,8 @@ impl PartitionLog {
     }
 
     /// Returns how many of the oldest segments may be deleted.
-    fn deletable(
-        &self,
-        segments: &[Arc<Segment>],
-        limits: Limits,
-        high_watermark: Offset,
-        now_ms: i64,
-    ) -> io::Result<usize> {
+    fn deletable(&self, segments: &[Arc<Segment>], limits: Limits, high_watermark: Offset) -> io::Result<usize> {
         let log_start_offset = self.reader.log_start_offset();
-        let size_max = u64::try_from(limits.size_bytes).ok();
         let mut total_bytes: u64 = segments.iter().map(|segment| segment.size_bytes()).sum();
         let damage = self.reader.known_damage();
         let mut count = 0;
@@ -244,13 +250,13 @@ impl PartitionLog {
             }
             total_bytes -= size_bytes;
             let is_before_start = !is_active && segment.next_offset() <= log_start_offset;
-            let is_beyond_size = size_max.is_some_and(|max| total_bytes >= max);
+            let is_beyond_size = limits.size_bytes.is_some_and(|max| total_bytes >= max);
             if !is_before_start && !is_beyond_size {
                 // The age of records in a hole is unknown, so their segment expires with the next one.
                 if !is_active && damage.has_hole_in(&(segment.base_offset()..segment.next_offset())) {
                     continue;
                 }
-                if limits.age_of(segment, now_ms)? == Age::Retained {
+                if limits.age_of(segment)? == Age::Retained {
                     break;
                 }
             }

@@ -240,9 +240,10 @@ impl ReplicaManager {
         self.compare_clocks().await;
         let (manager, at) = (Arc::clone(self), Arc::clone(directory));
         let expire = move || {
-            let now_ms = manager.environment().clock.now_ms();
-            for partition in manager.partitions_in(&at).iter().filter(|partition| partition.trusts_time(now_ms)) {
-                partition.with_open_log(|log: &mut PartitionLog| log.expire_producers(now_ms));
+            for partition in manager.partitions_in(&at) {
+                if let Some(now_ms) = partition.expiry_time_ms() {
+                    partition.with_open_log(|log: &mut PartitionLog| log.expire_producers(now_ms));
+                }
             }
         };
         directory.pools().upkeep.run(expire).await;

@@ -205,11 +205,10 @@ impl RemoteLogManager {
     /// The time by which a topic must have been deleted for its objects to go now, in milliseconds since 1970.
     #[must_use]
     pub fn latest_deletable_ms(&self) -> i64 {
-        let is_clock_ahead = self.services.replicas.upgrade().is_none_or(|replicas| replicas.clock_lead().is_some());
+        let now_ms = self.services.replicas.upgrade().and_then(|replicas| replicas.expiry_time_ms());
         match self.services.delete_delay_ms() {
             0 => i64::MAX,
-            _ if is_clock_ahead => i64::MIN,
-            delay_ms => self.services.environment.clock.now_ms().saturating_sub(delay_ms),
+            delay_ms => now_ms.map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
         }
     }
 

@@ -239,8 +239,8 @@ impl PartitionLogs for CoordinatorLogs {
         }
     }
 
-    fn trusts_time(&self, partition: i32, now_ms: i64) -> bool {
-        self.partition(partition).is_ok_and(|partition| partition.trusts_time(now_ms))
+    fn expiry_time_ms(&self, partition: i32, _now_ms: i64) -> Option<i64> {
+        self.partition(partition).ok()?.expiry_time_ms()
     }
 
     fn codec(&self) -> Compression {

@@ -101,8 +101,8 @@ impl Destination for MirrorDestination {
 
     fn expire_offsets(&self, topics: BTreeSet<TopicId>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if self.replicas.clock_lead().is_none() {
-                self.groups.expire_copied_offsets(topics).await;
+            if let Some(now_ms) = self.replicas.expiry_time_ms() {
+                self.groups.expire_copied_offsets(topics, now_ms).await;
             }
         })
     }

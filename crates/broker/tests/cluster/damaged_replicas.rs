@@ -735,6 +735,44 @@ fn wrong_clock_of_a_follower_or_a_leader_expires_nothing() {
 }
 
 #[test]
+fn wrong_clock_of_a_leader_keeps_no_record_that_has_expired_by_all_clocks() {
+    const HOUR_MS: i64 = 3_600_000;
+    for error_ms in [-HOUR_MS, MONTH_MS] {
+        simulate_one(9, FOUR, async move |site| {
+            fill(site, &[("retention.ms", "86400000")]).await;
+            for node in site.nodes() {
+                site.world().set_clock_error(node, 48 * HOUR_MS + if node == 2 { error_ms } else { 0 });
+            }
+
+            for node in REPLICAS {
+                wait_for(async || site.stored(node, EVENTS, 0).entries.len(), |count| *count == 0).await;
+            }
+
+            let report = site.damage_of(2).await;
+            assert!(report.clock_lead_ms.max(report.clock_lag_ms) > 0, "the wrong clock is still reported");
+        });
+    }
+}
+
+#[test]
+fn wrong_clock_of_a_coordinator_keeps_no_offset_that_has_expired_by_all_clocks() {
+    for error_ms in [-MONTH_MS, MONTH_MS] {
+        let layout = Layout { properties: "offsets.retention.check.interval.ms=1000\n", ..FOUR };
+        simulate_one(9, layout, async move |site| {
+            fill(site, &[]).await;
+            until(async || site.commit("readers", EVENTS, 5).await).await;
+            let coordinator = until(async || site.placement(("__consumer_offsets", 0)).await).await.leader_id;
+            for node in site.nodes() {
+                let is_wrong = i32::from(node) == coordinator;
+                site.world().set_clock_error(node, 2 * MONTH_MS + if is_wrong { error_ms } else { 0 });
+            }
+
+            wait_for(async || site.offset("readers", EVENTS).await, |offset| *offset == -1).await;
+        });
+    }
+}
+
+#[test]
 fn wrong_clock_of_a_coordinator_expires_no_committed_offset() {
     simulate_one(9, Layout { properties: "offsets.retention.check.interval.ms=1000\n", ..FOUR }, async |site| {
         fill(site, &[]).await;

@@ -43,7 +43,7 @@ pub struct BrokerChecks {
     pub repaired_segments: u64,
     /// The size of the records that it has removed from its logs, and keeps for an operator.
     pub set_aside_bytes: u64,
-    /// By how much its clock is ahead of most others, if that keeps it from deleting by time.
+    /// By how much its clock is ahead of most others, if that is so far that it is not trusted.
     pub clock_lead: Option<Duration>,
     /// By how much its clock is behind most others, if it uses their time instead.
     pub clock_lag: Option<Duration>,

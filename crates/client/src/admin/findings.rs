@@ -378,7 +378,7 @@ impl Finding {
             }
             Self::StrayTopics(_) => "`dohle recover topics` lists these partitions, and makes topics of them again.",
             Self::ClockAhead { .. } | Self::ClockBehind { .. } => {
-                "Correct the clock that is wrong. Until then, this broker deletes nothing by time."
+                "Correct the clock that is wrong. Until then, records may expire late on this broker."
             }
             Self::BadlySpread(_) => "`dohle rebalance` spreads their replicas over the racks.",
             Self::TransactionsStuck(_) => {

@@ -19,12 +19,18 @@ pub(crate) fn schedule_expiry(context: &mut Context<'_>) {
 }
 
 impl OffsetManager {
-    /// Removes expired offsets, and empty groups that have none left.
+    /// Removes the offsets that have expired at `now_ms`, and empty groups that have none left.
     ///
     /// A mirror topic keeps its offsets unless it is `just_copied`, which has renewed those that the source still has.
     /// After a stop they get the whole retention time.
-    pub(crate) fn expire(&self, groups: &Groups, context: &mut Context<'_>, just_copied: &BTreeSet<TopicId>) {
-        let Context { config, cluster, now, effects } = context;
+    pub(crate) fn expire(
+        &self,
+        groups: &Groups,
+        context: &mut Context<'_>,
+        just_copied: &BTreeSet<TopicId>,
+        now_ms: i64,
+    ) {
+        let Context { config, cluster, effects, .. } = context;
         effects.allow_split();
         let retention_ms = i64::try_from(config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         for group in groups.iter() {
@@ -50,8 +56,8 @@ impl OffsetManager {
                         Some(committed.commit_timestamp_ms)
                     };
                     let expired = unused_since.is_some_and(|since| match committed.expire_timestamp_ms {
-                        Some(expires_at) => now.wall_ms >= expires_at,
-                        None => now.wall_ms.saturating_sub(since) >= retention_ms,
+                        Some(expires_at) => now_ms >= expires_at,
+                        None => now_ms.saturating_sub(since) >= retention_ms,
                     });
                     if expired && !self.pending.contains(group_id, topic, *partition) {
                         effects.append(tombstone(group_id, topic, *partition));

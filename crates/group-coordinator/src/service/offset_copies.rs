@@ -76,11 +76,15 @@ impl GroupCoordinator {
         Ok(found)
     }
 
-    /// Removes the expired offsets of mirror topics. All that the source has in them must just have been copied.
-    pub async fn expire_copied_offsets(&self, topics: BTreeSet<TopicId>) {
+    /// Removes the offsets of mirror topics that have expired at `now_ms`, in milliseconds since 1970. All that the
+    /// source has in them must just have been copied.
+    pub async fn expire_copied_offsets(&self, topics: BTreeSet<TopicId>, now_ms: i64) {
         let topics = Arc::new(topics);
         // A shard that fails keeps its offsets until the next time.
-        self.0.runtime.request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), responder)).await;
+        self.0
+            .runtime
+            .request_all(|responder| GroupRequest::ExpireCopies(Arc::clone(&topics), now_ms, responder))
+            .await;
     }
 
     /// Moves back the offsets beyond new truncations. A shard that is loaded later finds them in the

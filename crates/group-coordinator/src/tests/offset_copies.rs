@@ -38,7 +38,8 @@ fn copy_changed_after(machine: &mut Machine, commit: Commit, time_ms: i64) -> Er
 }
 
 fn expire(machine: &mut Machine) {
-    machine.reply_now(|responder| GroupRequest::ExpireCopies(Arc::new([TopicId(TOPIC_ID)].into()), responder));
+    let now_ms = machine.now.wall_ms;
+    machine.reply_now(|responder| GroupRequest::ExpireCopies(Arc::new([TopicId(TOPIC_ID)].into()), now_ms, responder));
 }
 
 #[test]

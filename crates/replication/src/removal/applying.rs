@@ -120,7 +120,7 @@ impl<'a> Remover<'a> {
     }
 
     fn expiry(&self) -> Expiry {
-        if self.partition.trusts_time(self.now_ms) { Expiry::BySizeAndAge } else { Expiry::BySize }
+        self.partition.expiry_time_ms().map_or(Expiry::BySize, |now_ms| Expiry::BySizeAndAge { now_ms })
     }
 
     fn keeper(&mut self) -> Option<&mut TruncationKeeper> {
@@ -152,7 +152,7 @@ impl<'a> Remover<'a> {
         if has_stale_limits {
             Ok(self.partition.reader().log_start_offset())
         } else {
-            log.retained_start(self.expiry(), self.now_ms)
+            log.retained_start(self.expiry())
         }
     }
 

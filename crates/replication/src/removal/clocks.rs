@@ -1,5 +1,7 @@
 //! Compares this broker's clock with those of other brokers. One that is far ahead would expire records that its
 //! followers then delete, too. One that is far behind would write timestamps that expire as soon as it is corrected.
+//!
+//! What has expired by both this clock and the majority's may go, whichever of the two is right.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -105,6 +107,14 @@ impl Clocks {
         far_later(self.majority.load().as_ref()?.now_ms(), now_ms)
     }
 
+    /// The time by which state may expire while this clock shows `own_ms`. `None` if this clock is far ahead, and no
+    /// majority tells the right time.
+    fn expiry_time_ms(&self, own_ms: i64) -> Option<i64> {
+        let others_ms = self.last.lock().and_then(|last| last.others).map(Reading::now_ms);
+        let majority_ms = self.majority.load().as_deref().map(|majority| majority.now_ms());
+        expiry_time_of(own_ms, others_ms, majority_ms)
+    }
+
     pub(super) fn corrected(&self, now_ms: i64) -> i64 {
         let lag_ms = self.lag_of(now_ms).map_or(0, |lag| i64::try_from(lag.as_millis()).unwrap_or(0));
         now_ms.saturating_add(lag_ms)
@@ -133,6 +143,16 @@ impl WallClock for TimestampClock {
     fn now_ms(&self) -> i64 {
         self.shared.clocks.corrected(self.own.now_ms())
     }
+}
+
+/// The earliest time that may be right. A clock that is behind shows that time itself.
+fn expiry_time_of(own_ms: i64, others_ms: Option<i64>, majority_ms: Option<i64>) -> Option<i64> {
+    let Some(others_ms) = others_ms.filter(|others_ms| far_later(own_ms, *others_ms).is_some()) else {
+        return Some(own_ms);
+    };
+
+    // The last majority may have included this clock, and have been corrected since.
+    majority_ms.map(|majority_ms| majority_ms.min(others_ms))
 }
 
 /// The time with which more than half of the given ones agree, if there are several.
@@ -226,14 +246,20 @@ impl ReplicaManager {
             Verdict::Unknown => tracing::warn!(
                 "no other broker runs to compare clocks with; until one does, no replicated log expires by time"
             ),
+            Verdict::Ahead if self.expiry_time_ms().is_some() => tracing::error!(
+                ahead_seconds = distance.as_secs(),
+                "this broker's clock is far ahead of most other brokers'; records expire by their time until it is \
+                 corrected"
+            ),
             Verdict::Ahead => tracing::error!(
                 ahead_seconds = distance.as_secs(),
-                "this broker's clock is far ahead of most other brokers'; it deletes nothing by time until they agree"
+                "this broker's clock is far ahead of most other brokers', and no majority tells the right time; it \
+                 deletes nothing by time until they agree"
             ),
             Verdict::Behind => tracing::error!(
                 behind_seconds = distance.as_secs(),
-                "this broker's clock is far behind most other brokers'; it uses their time for timestamps, and deletes \
-                 nothing by time until they agree"
+                "this broker's clock is far behind most other brokers'; until it is corrected, it uses their time for \
+                 timestamps, and records expire that much later"
             ),
         }
         verdict
@@ -258,24 +284,33 @@ impl ReplicaManager {
         self.shared().clocks.lag_of(self.environment().clock.now_ms())
     }
 
-    /// By how much this broker's clock is ahead of most other brokers', if that keeps it from deleting by time.
+    /// By how much this broker's clock is ahead of most other brokers', if that is so far that it is not trusted.
     #[must_use]
     pub fn clock_lead(&self) -> Option<Duration> {
         self.shared().clocks.lead_of(self.environment().clock.now_ms())
     }
+
+    /// The time by which state may expire, in milliseconds since 1970: that of this broker's clock, or the majority's
+    /// if this clock is far ahead. `None` if it is far ahead, and no majority of the clocks agrees. It relies on the
+    /// last [`Self::compare_clocks`].
+    #[must_use]
+    pub fn expiry_time_ms(&self) -> Option<i64> {
+        self.shared().clocks.expiry_time_ms(self.environment().clock.now_ms())
+    }
 }
 
 impl Partition {
-    /// Whether records may expire by a time of this broker's clock, after [`ReplicaManager::compare_clocks`].
+    /// Like [`ReplicaManager::expiry_time_ms`], for the records of this partition. Also `None` while the partition has
+    /// other replicas, and no other broker has run since the start of this one.
     #[must_use]
-    pub fn trusts_time(&self, now_ms: i64) -> bool {
+    pub fn expiry_time_ms(&self) -> Option<i64> {
         let clocks = &self.directory().shared.clocks;
         let awaits_others = clocks.last.lock().is_some_and(|last| last.awaits_others);
-        // The others may be the ones that are wrong.
-        let is_behind = clocks.lag_of(self.environment.clock.now_ms()).is_some();
-        clocks.lead_of(now_ms).is_none()
-            && !is_behind
-            && (!awaits_others || self.is_sole_replica.load(Ordering::Relaxed))
+        if awaits_others && !self.is_sole_replica.load(Ordering::Relaxed) {
+            return None;
+        }
+
+        clocks.expiry_time_ms(self.environment.clock.now_ms())
     }
 }
 
@@ -288,6 +323,25 @@ mod tests {
         assert_eq!(upper_median(vec![]), None);
         assert_eq!(upper_median(vec![100, 5]), Some(100));
         assert_eq!(upper_median(vec![100, 5, 6]), Some(6));
+    }
+
+    #[test]
+    fn state_expires_by_the_earliest_time_that_may_be_right() {
+        const EARLY: i64 = 1_000_000;
+        const LATE: i64 = EARLY + SKEW_MAX_MS + 1;
+        let cases = [
+            // This clock, the others, the majority, and the result.
+            (LATE, None, None, Some(LATE)),
+            (LATE, Some(LATE - 1), Some(LATE - 1), Some(LATE)),
+            (EARLY, Some(LATE), Some(LATE), Some(EARLY)),
+            (EARLY, Some(LATE), None, Some(EARLY)),
+            (LATE, Some(EARLY), Some(EARLY), Some(EARLY)),
+            (LATE, Some(EARLY), Some(LATE), Some(EARLY)),
+            (LATE, Some(EARLY), None, None),
+        ];
+        for (own, others, majority, expected) in cases {
+            assert_eq!(expiry_time_of(own, others, majority), expected, "{own}, {others:?}, {majority:?}");
+        }
     }
 
     #[test]

@@ -225,7 +225,6 @@ impl ReplicaManager {
 
     /// Returns the partitions in a log directory whose logs need compaction, with the share of new records. Blocks.
     fn logs_to_compact_in(&self, directory: &Arc<HostedDirectory>) -> Vec<(f64, Arc<Partition>)> {
-        let now_ms = self.environment().clock.now_ms();
         let mut waiting = Vec::new();
         let compacted =
             |partition: &Arc<Partition>| partition.config().cleanup_policy.compact && !partition.is_resyncing();
@@ -234,6 +233,7 @@ impl ReplicaManager {
                 continue;
             }
             let end = partition.reader().compactable_end(partition.high_watermark());
+            let now_ms = partition.expiry_time_ms().unwrap_or_else(|| self.timestamp_ms());
             match partition.with_open_log(|log| log.compaction_need(end, now_ms)) {
                 Some(Ok(Some(dirty_ratio))) => waiting.push((dirty_ratio, partition)),
                 Some(Err(error)) => partition.fail(&error),
@@ -365,12 +365,12 @@ impl Partition {
     /// Flushes the log, and chooses the segments to compact. Returns `None` if there is nothing to do. Blocks.
     pub(crate) fn choose_compaction(&self) -> std::io::Result<Option<Compaction>> {
         let own_ms = self.environment.clock.now_ms();
-        let trusts_time = self.trusts_time(own_ms);
-        if !trusts_time && self.config().min_compaction_lag_ms > 0 {
+        let expiry_time_ms = self.expiry_time_ms();
+        if expiry_time_ms.is_none() && self.config().min_compaction_lag_ms > 0 {
             return Ok(None);
         }
         let clocks = &self.directory().shared.clocks;
-        let now_ms = clocks.corrected(own_ms);
+        let now_ms = expiry_time_ms.unwrap_or_else(|| clocks.corrected(own_ms));
         let stable_end = self.reader().compactable_end(self.last_stable_offset());
         self.flush_log()?;
         let choose =
@@ -379,7 +379,7 @@ impl Partition {
         if let Some(offset) = self.role.read().leader().and_then(|leader| leader.deletes_needed_from(Instant::now())) {
             compaction.retain_deletes_from(offset);
         }
-        if !trusts_time {
+        if expiry_time_ms.is_none() {
             compaction.retain_deletes_from(Offset(0));
         }
         // Tombstones keep the time of their expiry when the clock is corrected.

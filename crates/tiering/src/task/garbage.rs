@@ -111,11 +111,9 @@ impl ReplicaTask {
 
     /// The time by which a segment must have been unlisted to be deleted now, in milliseconds since 1970.
     fn latest_deletable_ms(&self) -> i64 {
-        let now_ms = self.now_ms();
         match self.replica.services.delete_delay_ms() {
             0 => i64::MAX,
-            _ if !self.partition.trusts_time(now_ms) => i64::MIN,
-            delay_ms => now_ms.saturating_sub(delay_ms),
+            delay_ms => self.partition.expiry_time_ms().map_or(i64::MIN, |now_ms| now_ms.saturating_sub(delay_ms)),
         }
     }
 

@@ -254,16 +254,15 @@ impl ReplicaTask {
             }
             return Ok(());
         }
-        if summary.first.as_ref().is_some_and(|first| self.total_retention(&summary, self.now_ms()).expires(first))
+        if summary
+            .first
+            .as_ref()
+            .is_some_and(|first| self.total_retention(&summary, Some(self.now_ms())).expires(first))
             && let Some(replicas) = self.replica.services.replicas.upgrade()
         {
             replicas.compare_clocks().await;
         }
-        let now_ms = self.now_ms();
-        let mut retention = self.total_retention(&summary, now_ms);
-        if !self.partition.trusts_time(now_ms) {
-            retention.oldest_ms = None;
-        }
+        let retention = self.total_retention(&summary, self.partition.expiry_time_ms());
         let has_deleted_records = self.partition.reader().log_start_offset() > summary.offsets.start;
         let has_expired_records = summary.first.is_some_and(|first| retention.expires(&first));
         if has_deleted_records || has_expired_records {
@@ -272,7 +271,8 @@ impl ReplicaTask {
         self.follow_remote_start(leadership.summary()?.offsets.start, leadership.epoch).await
     }
 
-    fn total_retention(&self, remote: &RemoteSummary, now_ms: i64) -> Retention {
+    /// Without a time, nothing expires by its age.
+    fn total_retention(&self, remote: &RemoteSummary, now_ms: Option<i64>) -> Retention {
         let config = self.partition.config();
         // A bucket does not fill up, so it can wait until an operator has checked the limits of a rebuilt quorum.
         if !config.cleanup_policy.delete || !config.remote_storage_enable || self.partition.may_have_stale_limits() {
@@ -282,7 +282,9 @@ impl ReplicaTask {
         let size_max = u64::try_from(config.retention_bytes).ok();
         Retention {
             excess_bytes: size_max.and_then(|max| size_bytes.checked_sub(max)),
-            oldest_ms: (config.retention_ms >= 0).then(|| now_ms.saturating_sub(config.retention_ms)),
+            oldest_ms: now_ms
+                .filter(|_| config.retention_ms >= 0)
+                .map(|now_ms| now_ms.saturating_sub(config.retention_ms)),
         }
     }
 

@@ -60,7 +60,7 @@ groups:
         expr: dohle_clock_ahead_seconds > 0 or dohle_clock_behind_seconds > 0
         for: 5m
         annotations:
-          summary: "{{ $labels.instance }} deletes nothing by time: its clock is far from most other brokers'"
+          summary: "The clock of {{ $labels.instance }} is far from most other brokers'"
       - alert: ConsumersBehind
         expr: max by (job, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 600
         for: 5m
