@@ -266,10 +266,18 @@ impl Partition {
         })
     }
 
-    /// Adopts the log start offset of the leader, up to the end of this log.
+    /// Adopts the log start offset of the leader, up to the end of this log. The segments before it go without waiting
+    /// for the next check of the retention, because the disk may be filling up.
     pub(crate) fn follow_start(&self, log: &mut LockedLog<'_>, start: Offset) -> Result<(), FollowingError> {
-        if start > self.reader().log_start_offset() {
-            log.remove(Removal::LeaderStart { start })?;
+        if start <= self.reader().log_start_offset() {
+            return Ok(());
+        }
+
+        // A resync sets its old log aside as a whole.
+        let frees_segment = log.would_lose_segment_at(start) && !self.is_resyncing();
+        log.remove(Removal::LeaderStart { start })?;
+        if frees_segment {
+            self.apply_retention_in_background();
         }
         Ok(())
     }

@@ -212,6 +212,13 @@ impl Partition {
         }
     }
 
+    /// Runs [`Self::apply_retention`] on a thread of the log directory.
+    pub(crate) fn apply_retention_in_background(&self) {
+        if let Some(this) = self.this.upgrade() {
+            self.directory().pools().upkeep.spawn(Box::new(move || this.apply_retention()));
+        }
+    }
+
     /// Applies the topic's retention. Blocks.
     pub(crate) fn apply_retention(&self) {
         // An error has been logged, and the next check tries again unless the partition is offline.

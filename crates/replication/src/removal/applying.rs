@@ -62,8 +62,9 @@ impl<'a> Remover<'a> {
                 // need not wait for its election, which a full disk may prevent.
                 let is_sole_replica = self.partition.is_sole_replica.load(Ordering::Relaxed);
                 let decides = is_sole_replica || self.partition.leader_epoch().is_some();
-                let end = if decides { self.partition.high_watermark() } else { reader.log_start_offset() };
-                let removed = log.remove_old_segments(end, self.expiry(), self.now_ms, self.keeper())?;
+                let expiry = if decides { self.expiry() } else { Expiry::ByLeader };
+                let removed =
+                    log.remove_old_segments(self.partition.high_watermark(), expiry, self.now_ms, self.keeper())?;
                 self.delete_later(removed);
             }
             Removal::Upload { end } => self.delete_later(log.remove_uploaded_segments(end)?),
@@ -158,7 +159,7 @@ impl<'a> Remover<'a> {
 
     fn give_up_segments(&mut self, log: &mut PartitionLog, start: Offset) -> io::Result<()> {
         let kept_from = self.first_kept_offset(log)?;
-        let removed = log.raise_start_and_keep(start, kept_from, self.required_keeper()?)?;
+        let removed = log.raise_start_and_keep(start, kept_from, self.now_ms, self.required_keeper()?)?;
         self.delete_later(removed);
         Ok(())
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dohle_config::TopicConfig;
 use dohle_log::LogState;
 use dohle_model::{LeaderEpoch, Offset};
 use dohle_protocol::messages::fetch_response::PartitionData;
-use dohle_seams::Disk;
+use dohle_seams::{Disk, OffloadExt};
 
 use super::fetching::{LEADER, config, fetchers, next, response};
 use super::leadership::{copied, follow};
@@ -208,4 +209,40 @@ async fn deleted_topic_does_not_take_the_folder_of_another_one() {
     manager.apply(&metadata.change(&[remove(1)]), || ()).await;
     assert_eq!(folders_in(&disk, "/a"), ["gone-0", "kept-0"]);
     assert_eq!(manager.directories()[0].failure(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_deletes_the_segments_before_the_start_of_its_leader_at_once() {
+    const NEVER_MS: i64 = i64::MAX;
+    // The limit of the age, the leader's start, and the first segment that stays.
+    for (retention_ms, start, first) in [(NEVER_MS, 2, 0), (NEVER_MS, 7, 6), (NEVER_MS, 10, 10), (-1, 10, 9), (1, 4, 3)]
+    {
+        let fixture = follower().await;
+        let partition = &fixture.partition;
+        partition.set_config(Arc::new(TopicConfig { retention_ms, ..TopicConfig::clone(&partition.config()) }));
+        partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
+
+        partition.append_as_follower(&no_records(2, 10, start..10)).unwrap();
+        fixture.directory.pools().upkeep.run(|| ()).await;
+
+        assert_eq!(partition.reader().first_base_offset(), Offset(first), "{retention_ms} ms, from {start} on");
+        assert_eq!(fixture.directory.truncated_bytes(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
+    let fixture = follower().await;
+    let partition = &fixture.partition;
+    partition.set_config(Arc::new(TopicConfig { retention_ms: i64::MAX, ..TopicConfig::clone(&partition.config()) }));
+    partition.append_as_follower(&no_records(2, 10, 0..10)).unwrap();
+    partition.append_as_follower(&no_records(2, 10, 9..10)).unwrap();
+    partition.apply_retention();
+    let size_bytes = partition.reader().size_bytes();
+
+    follow(partition, 3);
+    partition.append_or_adopt_start(&no_records(3, 10, 10..10)).unwrap();
+
+    assert_eq!(partition.reader().size_bytes(), 0);
+    assert_eq!(fixture.directory.truncated_bytes(), size_bytes);
 }
