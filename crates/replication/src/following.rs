@@ -471,9 +471,14 @@ impl Partition {
                 Some((_, own_end)) => own_end,
                 None => end,
             };
+
             // If nothing remains, the divergence may begin among the records that this log has deleted. Its start and
-            // its open transactions would then be those of another history.
-            if common_end <= reader.log_start_offset() { common_end.min(leader_start) } else { common_end }
+            // its open transactions would then be those of another history. But only committed records are deleted,
+            // and the leader of an in-sync replica has all of them.
+            let was_in_sync = self.role.read().follower().is_some_and(|follower| follower.followed.was_in_sync);
+            let shares_committed = was_in_sync && common_end >= self.high_watermark();
+            let may_diverge_earlier = common_end <= reader.log_start_offset() && !shares_committed;
+            if may_diverge_earlier { common_end.min(leader_start) } else { common_end }
         })?;
         // The divergence may begin before the leader's start. This cannot wait for the next response, because Apache
         // Kafka leaves an idle partition out of it.

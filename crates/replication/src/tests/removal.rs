@@ -246,3 +246,21 @@ async fn active_segment_before_the_start_of_a_new_leader_is_set_aside() {
     assert_eq!(partition.reader().size_bytes(), 0);
     assert_eq!(fixture.directory.truncated_bytes(), size_bytes);
 }
+
+/// If it began anew at the leader's start, it would be in the ISR without the committed records.
+#[tokio::test(start_paused = true)]
+async fn in_sync_replica_whose_whole_log_has_expired_keeps_its_end_after_a_hand_over() {
+    let Fixture { partition, .. } = &fixture(TopicConfig::default());
+    append(partition, "expired", RequiredAcks::Leader).await.unwrap();
+    lead(partition, &[1], &[1], 1);
+    partition.apply_retention();
+    assert_eq!(partition.reader().log_start_offset(), Offset(1));
+
+    let leader_epoch = LeaderEpoch(2);
+    partition.follow(FollowedLeader { leader: LEADER, leader_epoch, retains_deletes: true, was_in_sync: true });
+    partition.truncate_to_leader(leader_epoch, (LeaderEpoch(0), Offset(1)), Offset(0)).unwrap();
+
+    let position = partition.follower_position().unwrap();
+    assert_eq!(position.offset, Offset(1));
+    assert_eq!(position.last_fetched_epoch, None, "the leader would name the same divergence again");
+}
