@@ -271,13 +271,16 @@ impl LogDirectory {
         };
         let [recovery_points, log_start_offsets] =
             files.map(|file| if copies == Copies::Needed { copy_of(&file) } else { file });
-        let read_lower = |file: &Path, consequence: &str| {
+        let read_lower = |file: &Path, has_current_copy: bool, consequence: &str| {
             let mut offsets = read_or_reset(file, consequence)?;
-            if copies == Copies::Marked {
+            if has_current_copy {
                 checkpoint_copies::lower_to_copy(&*disk, file, &mut offsets, consequence).map_err(storage)?;
             }
             Ok::<_, LogDirectoryError>(offsets)
         };
+        let is_marked = copies == Copies::Marked;
+        // Release 0.2.0 keeps the mark of the copies, but not this copy. It drops the mark of the segments.
+        let has_cleaner_copy = is_marked && had_current_segments;
         let modified_ms = |file: &PathBuf| Some(disk.facts(file).ok()??.modified_ms);
         let last_used_ms = [mark, path.join(HIGH_WATERMARKS)].iter().filter_map(modified_ms).max();
         Ok(Self {
@@ -286,9 +289,9 @@ impl LogDirectory {
             clean_broker_epoch,
             last_used_ms,
             recovery_points: read_or_reset(&recovery_points, "all batches are verified")?,
-            log_start_offsets: read_lower(&log_start_offsets, "deleted records may be readable again")?,
+            log_start_offsets: read_lower(&log_start_offsets, is_marked, "deleted records may be readable again")?,
             high_watermarks,
-            cleaned_ends: read_lower(&path.join(CLEANED_ENDS), "compacted logs are compacted again")?,
+            cleaned_ends: read_lower(&path.join(CLEANED_ENDS), has_cleaner_copy, "compacted logs are compacted again")?,
             copies: Mutex::new(copies),
             check_progress: Mutex::new(CheckProgress::read(&*disk, path).map_err(storage)?),
             had_current_segments,

@@ -185,11 +185,23 @@ fn log_start_offset_that_damage_has_raised_is_taken_from_the_copy() {
 }
 
 #[test]
-fn end_of_a_compaction_that_damage_has_raised_is_taken_from_the_copy() {
-    let (disk, orders) = (taken_over_from_kafka(), partition("orders", 0));
-    open(&disk).unwrap().write_cleaned_ends(&[(orders.clone(), Offset(20))]).unwrap();
-    disk.replace_file(&Path::new(ROOT).join("cleaner-offset-checkpoint"), b"0\n1\norders 0 60\n").unwrap();
-    assert_eq!(open(&disk).unwrap().cleaned_end(&orders), Offset(20));
+fn end_of_a_compaction_is_taken_from_the_copy_unless_an_earlier_release_has_left_that_behind() {
+    // Release 0.2.0 vouches for no segments, and writes the checkpoint without its copy.
+    for (vouches, expected) in [(true, 20), (false, 60)] {
+        let disk = taken_over_from_kafka();
+        let orders = partition("orders", 0);
+        let directory = open(&disk).unwrap();
+        if vouches {
+            directory.vouch_for_segments();
+        }
+        directory.write_cleaned_ends(&[(orders.clone(), Offset(20))]).unwrap();
+        directory.write_high_watermarks(&[(orders.clone(), Offset(60))]).unwrap();
+        drop(directory);
+
+        disk.replace_file(&Path::new(ROOT).join("cleaner-offset-checkpoint"), b"0\n1\norders 0 60\n").unwrap();
+
+        assert_eq!(open(&disk).unwrap().cleaned_end(&orders), Offset(expected));
+    }
 }
 
 #[test]
