@@ -96,8 +96,8 @@ struct LogSnapshot {
     end: Offset,
     log_start_offset: Offset,
     leader_epoch: Option<LeaderEpoch>,
-    /// Only for followers, which should receive a new high watermark soon.
-    high_watermark: Option<Offset>,
+    /// The last stable offset moves only together with it.
+    high_watermark: Offset,
 }
 
 /// What remains of the request's limits after the previous partitions.
@@ -215,7 +215,8 @@ impl FetchOperation {
                 biased;
                 () = watch.woken() => if self.is_ready_with_new_records() { return },
                 () = self.context.marked() => {}
-                () = sleep_until(self.limits.deadline) => return,
+                // Not every change wakes the request, so the last round looks again.
+                () = sleep_until(self.limits.deadline) => {}
             }
         }
     }
@@ -230,16 +231,20 @@ impl FetchOperation {
         self.was_at_end(index) && self.snapshots[index] == Some(self.snapshot(partition))
     }
 
-    /// Reads only the partitions that have records, and returns whether these suffice for a response. A consumer
-    /// without a session names all its partitions, and locking each would delay its records. It learns of other changes
-    /// with its next request.
+    /// Reads only the partitions that have records or other offsets, and returns whether these suffice for a response.
+    /// A consumer without a session names all its partitions, and locking each would delay its records. It learns of a
+    /// new leader with its next request.
     fn is_ready_with_new_records(&mut self) -> bool {
         if !self.context.is_sessionless() || self.limits.follower.is_some() {
             return false;
         }
+
         self.read_where(None, |operation, partition, index| {
-            operation.results[index].records.is_some()
+            let ReadResult { head, records, .. } = &operation.results[index];
+            records.is_some()
                 || operation.end(partition).0 != operation.context.targets[index].position.offset
+                || partition.high_watermark().0 != head.high_watermark
+                || partition.reader().log_start_offset().0 != head.log_start_offset
         });
         self.is_ready()
     }
@@ -288,7 +293,7 @@ impl FetchOperation {
     fn snapshot(&self, partition: &Partition) -> LogSnapshot {
         let end = self.end(partition);
         let log_start_offset = partition.reader().log_start_offset();
-        let high_watermark = self.limits.follower.map(|_| partition.high_watermark());
+        let high_watermark = partition.high_watermark();
         LogSnapshot { end, log_start_offset, leader_epoch: partition.leader_epoch(), high_watermark }
     }
 

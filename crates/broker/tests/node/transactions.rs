@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
-use dohle_protocol::ErrorCode;
+use dohle_model::Uuid;
+use dohle_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use dohle_protocol::messages::fetch_response::PartitionData;
+use dohle_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, FetchRequest, FetchResponse};
+use dohle_protocol::{ApiKey, ErrorCode};
 use tokio::time::sleep;
 
+use crate::produce_and_fetch::{fetch_request, partitions, position};
 use crate::simulation::transactions::{Committed, Producer, Versions};
 use crate::simulation::{Client, World, simulate};
 
@@ -186,6 +191,50 @@ fn open_transactions_survive_a_restart() {
                 producer.end(&mut client, true).await.unwrap().unwrap();
                 assert_eq!(settled(&mut client, 0).await.values, ["before", "after"]);
             }
+            node.shutdown().await;
+        });
+    }
+}
+
+#[test]
+fn fetch_that_has_waited_has_the_current_offsets() {
+    // The epoch of the session, and whether a record in another partition ends the wait.
+    for (session_epoch, is_woken) in [(-1, false), (-1, true), (0, false), (0, true)] {
+        simulate(1, move |mut world: World| async move {
+            let node = world.start().await;
+            let mut reader = world.connect();
+            let mut writer = world.connect();
+            writer.create_topic(TOPIC, 3, &[]).await.unwrap();
+            writer.produce(TOPIC, 2, &["deleted".to_owned()]).await.unwrap().unwrap();
+            let mut producer = begin(&mut writer, "shop", Versions::NEWEST).await;
+            let request = FetchRequest {
+                max_wait_ms: 5000,
+                isolation_level: 1,
+                session_epoch,
+                ..fetch_request(TOPIC, Uuid::ZERO, vec![position(0, 0), position(1, 0), position(2, 1)])
+            };
+
+            let change = async {
+                sleep(Duration::from_secs(1)).await;
+                producer.add(&mut writer, TOPIC, 0).await.unwrap().unwrap();
+                producer.produce(&mut writer, TOPIC, 0, &["open".to_owned()]).await.unwrap().unwrap();
+                let partitions = vec![DeleteRecordsPartition { partition_index: 2, offset: 1 }];
+                let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+                let deletion = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+                let _: DeleteRecordsResponse = writer.call(ApiKey::DeleteRecords, 2, &deletion).await.unwrap();
+                if is_woken {
+                    writer.produce(TOPIC, 1, &["plain".to_owned()]).await.unwrap().unwrap();
+                }
+            };
+            let (response, ()) = tokio::join!(reader.call(ApiKey::Fetch, 12, &request), change);
+
+            let response: FetchResponse = response.unwrap();
+            let offsets = |it: &PartitionData| (it.log_start_offset, it.last_stable_offset, it.high_watermark);
+            let plain = i64::from(is_woken);
+            assert_eq!(
+                Vec::from_iter(partitions(&response).into_iter().map(offsets)),
+                [(0, 0, 1), (0, plain, plain), (1, 1, 1)]
+            );
             node.shutdown().await;
         });
     }
