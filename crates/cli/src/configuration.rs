@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use dohle_config::{Origin, ReferenceSource, ServerConfig, Settings};
-use dohle_seams::Disk;
+use dohle_seams::{Disk, remove_path};
 use dohle_security::jaas::JavaOptions;
 
 use crate::command_line::ServerOptions;
@@ -107,7 +107,8 @@ pub(crate) struct HostSource<'a>(pub(crate) &'a dyn Disk);
 
 impl ReferenceSource for HostSource<'_> {
     fn file(&self, path: &Path) -> std::io::Result<Vec<u8>> {
-        self.0.read_to_end(path)
+        // The messages about settings name the file themselves.
+        self.0.read_to_end(path).map_err(remove_path)
     }
 
     fn variable(&self, name: &str) -> Option<String> {

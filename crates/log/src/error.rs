@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dohle_model::{Offset, TopicId};
 use dohle_protocol::ErrorCode;
-use dohle_seams::Fault;
+use dohle_seams::{Fault, with_path};
 
 use crate::producer_state::ProducerStateError;
 use crate::remote::RemoteError;
@@ -17,7 +17,7 @@ use crate::segment::Segment;
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The disk failed.
-    #[error("{path}: {source}")]
+    #[error("{}", with_path(path, source))]
     Storage {
         /// The file or folder.
         path: PathBuf,
@@ -88,7 +88,7 @@ pub enum ReadError {
         log_end_offset: Offset,
     },
     /// The disk failed, or a segment is missing or damaged.
-    #[error("cannot read {path}: {source}")]
+    #[error("cannot read {}", with_path(path, source))]
     Storage {
         /// The `.log` file of the segment.
         path: PathBuf,

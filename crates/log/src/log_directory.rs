@@ -73,7 +73,7 @@ pub enum LogDirectoryError {
         source: io::Error,
     },
     /// The disk failed.
-    #[error("{path}: {source}")]
+    #[error("{}", dohle_seams::with_path(path, source))]
     Storage {
         /// The directory.
         path: PathBuf,

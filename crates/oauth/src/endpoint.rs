@@ -105,7 +105,7 @@ impl Endpoint {
 /// Returns the text of a file without a byte order mark and surrounding white space.
 pub(crate) async fn read_text(environment: &Environment, path: &Path) -> Result<String, FetchError> {
     let (disk, path) = (Arc::clone(&environment.disk), path.to_owned());
-    text_of(&environment.offload.run(move || disk.read_to_end(&path)).await?)
+    text_of(&environment.offload.run(move || disk.read_to_end(&path)).await.map_err(dohle_seams::remove_path)?)
 }
 
 fn text_of(bytes: &[u8]) -> Result<String, FetchError> {

@@ -47,7 +47,7 @@ pub enum QuorumError {
     #[error("the metadata quorum has stopped")]
     Stopped,
     /// The disk failed while the quorum was starting.
-    #[error("{path}: {source}")]
+    #[error("{}", dohle_seams::with_path(path, source))]
     Storage {
         /// The file or folder.
         path: PathBuf,

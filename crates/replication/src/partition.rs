@@ -30,7 +30,7 @@ use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, 
 use dohle_protocol::ErrorCode;
 use dohle_protocol::record_batch::BatchHeader;
 use dohle_protocol::transactions::TransactionCheck;
-use dohle_seams::{Environment, Fault};
+use dohle_seams::{Environment, Fault, with_path};
 use parking_lot::{Mutex, RwLock};
 
 use self::locked_log::LockedLog;
@@ -525,8 +525,7 @@ impl Partition {
             Fault::File if self.is_closed() => {}
             Fault::File => tracing::error!(
                 topic_partition = %self.topic_partition,
-                file = %self.reader().active_file().display(),
-                %error,
+                error = %with_path(&self.reader().active_file(), error),
                 "the files of a log are missing or damaged; the partition is offline until the node is restarted"
             ),
         }

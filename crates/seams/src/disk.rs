@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
+use crate::without_path;
+
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
@@ -61,7 +63,7 @@ impl Fault {
     #[must_use]
     pub fn of(error: &io::Error) -> Self {
         let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(Errno::raw_os_error);
-        if error.raw_os_error().is_some_and(|code| shortages.contains(&code)) {
+        if without_path(error).raw_os_error().is_some_and(|code| shortages.contains(&code)) {
             return Self::Shortage;
         }
         match error.kind() {

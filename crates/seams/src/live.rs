@@ -17,14 +17,14 @@ use rustix::fs::FlockOperation;
 
 pub use self::thread_pool::ThreadPool;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskLock, DiskSpace, FileFacts, OpenMode};
-use crate::{Environment, Randomness, WallClock, os};
+use crate::{Environment, NamingDisk, Randomness, WallClock, os};
 
 impl Environment {
     /// Creates the production environment. `data` runs connections; `control` runs the quorum and lifecycle.
     #[must_use]
     pub fn live(data: tokio::runtime::Handle, control: tokio::runtime::Handle) -> Self {
         Self {
-            disk: Arc::new(LiveDisk),
+            disk: Arc::new(NamingDisk(Arc::new(LiveDisk))),
             clock: Arc::new(LiveClock),
             randomness: Arc::new(LiveRandomness),
             offload: Arc::new(ThreadPool::new("offload", OFFLOAD_THREADS_MAX)),

@@ -313,6 +313,12 @@ fn ids(directories: &[DirectoryId]) -> Vec<Uuid> {
     directories.iter().map(|directory| directory.0).collect()
 }
 
+/// Adds why each log directory has failed. The last line of a node is often the only one that an operator reads.
+fn with_causes(failure: &str, replicas: &dohle_replication::ReplicaManager) -> String {
+    let causes = replicas.directories().iter().filter_map(|directory| directory.failure());
+    format!("{failure}: {}", causes.map(AsRef::as_ref).collect::<Vec<_>>().join("; "))
+}
+
 /// Reports failed log directories to the controller. Returns when the node can no longer serve from any, or when the
 /// controller has not acknowledged a failure for `report_timeout`: it would go on naming this broker as the leader of
 /// the partitions there.
@@ -327,10 +333,10 @@ pub(crate) async fn watch_directories(
     loop {
         let offline = replicas.offline_directories();
         if metadata_directory.is_some_and(|directory| offline.contains(&directory)) {
-            return "the log directory with the metadata has failed".to_owned();
+            return with_causes("the log directory with the metadata has failed", &replicas);
         }
         if offline.len() == replicas.directories().len() {
-            return "all log directories have failed".to_owned();
+            return with_causes("all log directories have failed", &replicas);
         }
         if !offline.is_empty() {
             let deadline = *report_deadline.get_or_insert_with(|| Instant::now() + report_timeout);
@@ -338,8 +344,9 @@ pub(crate) async fn watch_directories(
                 reported = timeout_at(deadline, lifecycle.report_failed_directories(offline)) => match reported {
                     Ok(()) => report_deadline = None,
                     Err(_) => {
-                        return "the controller has not acknowledged a failed log directory within log.dir.failure.timeout.ms"
-                            .to_owned();
+                        let failure =
+                            "the controller has not acknowledged a failed log directory within log.dir.failure.timeout.ms";
+                        return with_causes(failure, &replicas);
                     }
                 },
                 Ok(()) = failures.changed() => continue,

@@ -55,7 +55,7 @@ impl CurrentClient {
         }
         let disk = Arc::clone(&self.disk);
         let read = timeout(READ_TIME_MAX, self.offload.run(move || disk.read_to_end(Path::new(&file)))).await;
-        let content = content(read.unwrap_or_else(|elapsed| Err(elapsed.into())));
+        let content = content(read.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(dohle_seams::remove_path));
         if content != *last_content {
             match build(&self.plan, &self.transport, content.clone()) {
                 Ok(client) => *self.client.lock() = client,

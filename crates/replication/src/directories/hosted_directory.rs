@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dohle_log::LogDirectory;
 use dohle_model::{DirectoryId, Offset, TopicPartition};
-use dohle_seams::{DiskProgress, Fault, Offload, Operation};
+use dohle_seams::{DiskProgress, Fault, Offload, Operation, with_path, without_path};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -190,7 +190,7 @@ impl HostedDirectory {
             self.report_shortage(error);
             return;
         }
-        if self.failure.set(error.to_string().into()).is_ok() {
+        if self.failure.set(with_path(self.path(), error).into()).is_ok() {
             tracing::error!(
                 directory = %self.log_directory.path().display(),
                 %error,
@@ -280,6 +280,7 @@ impl HostedDirectory {
         }
         let topic_partition = partition.topic_partition();
         let file = file.display();
+        let error = without_path(error);
         if Fault::of(error) == Fault::File {
             tracing::error!(
                 %topic_partition,

@@ -10,7 +10,7 @@ use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, Partitio
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
 use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
-use dohle_seams::{Fault, OffloadExt};
+use dohle_seams::{Fault, OffloadExt, without_path};
 
 use crate::directories::current_directory::ChosenDirectory;
 use crate::directories::directory_moves::ReplacedFolder;
@@ -238,7 +238,7 @@ impl ReplicaManager {
             && let Err(error) = log_directory.sync_names()
         {
             for folder in &mut folders {
-                let copy = error.raw_os_error().map(io::Error::from_raw_os_error);
+                let copy = without_path(&error).raw_os_error().map(io::Error::from_raw_os_error);
                 *folder = Err(copy.unwrap_or_else(|| error.kind().into()));
             }
         }

@@ -397,7 +397,7 @@ async fn read_that_never_ends_takes_its_directory_offline_and_ends_the_wait() {
     assert_eq!(begun.elapsed(), patience, "only the first one waits");
     assert_eq!(slow.directory().read_for(Fetcher::Consumer, None, || ()).await, None);
     let reason = slow.directory().failure().unwrap();
-    assert!(reason.starts_with("no read has finished for"), "{reason}");
+    assert!(reason.starts_with("/a: no read has finished for"), "{reason}");
     assert_eq!(fine.directory().read_for(Fetcher::Consumer, None, || ()).await, Some(()));
 }
 

@@ -44,7 +44,7 @@ async fn disk_that_finishes_no_write_takes_the_directory_offline() {
         assert_eq!(fixture.directory.failure(), None);
         fixture.directory.check_progress(second, 4);
     }
-    assert_eq!(fixture.directory.failure().map(|reason| &**reason), Some("no write has finished for 4 s"));
+    assert_eq!(fixture.directory.failure().map(|reason| &**reason), Some("/data: no write has finished for 4 s"));
     drop(hanging);
 }
 

@@ -124,7 +124,7 @@ pub enum AdoptionError {
         source: ReplayError,
     },
     /// The disk failed. The command can be repeated.
-    #[error("{path}: {source}")]
+    #[error("{}", dohle_seams::with_path(path, source))]
     Storage {
         /// The file or folder.
         path: PathBuf,
