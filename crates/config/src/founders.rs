@@ -120,6 +120,8 @@ mod tests {
             settings.drop_single_node_defaults_in_cluster();
             let config = ServerConfig::resolve(&settings).unwrap().0;
             assert_eq!(config.value("offsets.topic.replication.factor").as_i64(), Some(replicas), "{overrides}");
+            let is_single = replicas == 1 && !overrides.contains("process.roles");
+            assert_eq!(config.log_dir_reserve_bytes_max(), if is_single { 64 << 20 } else { 2 << 30 }, "{overrides}");
         }
     }
 

@@ -62,7 +62,7 @@ pub use remote_storage::{RemoteLogConfig, validate_tiering};
 pub use resolution::Roles;
 pub use server_config::{ConfigSource, ServerConfig};
 pub use setting_error::SettingError;
-pub use settings::{ConfigError, ConfigErrors, Origin, Setting, Settings};
+pub use settings::{ConfigError, ConfigErrors, Origin, RESERVE_MAX, SMALL_RESERVE, Setting, Settings};
 pub use share_group_config::{DEAD_LETTER_SETTINGS, ShareGroupConfig};
 pub use streams_group_config::{STICKY_ASSIGNOR, StreamsGroupConfig};
 pub use topic_config::{

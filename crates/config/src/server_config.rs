@@ -13,7 +13,7 @@ use crate::dynamic_layers::DynamicLayers;
 use crate::listener::{Listener, SecurityProtocol};
 use crate::property::{DefaultValue, Scope, properties};
 use crate::resolution::Roles;
-use crate::settings::{ConfigErrors, Settings};
+use crate::settings::{ConfigErrors, RESERVE_MAX, Settings};
 use crate::topic_config::TopicConfig;
 use crate::value::Value;
 
@@ -455,6 +455,12 @@ impl ServerConfig {
     #[must_use]
     pub fn replication_factor_cap(&self) -> Option<i32> {
         i32::from_value(&self.own_value("replication.factor.cap"))
+    }
+
+    /// The limit of the space that producers leave free on each disk, in bytes (`log.dir.reserve.max.bytes`).
+    #[must_use]
+    pub fn log_dir_reserve_bytes_max(&self) -> u64 {
+        self.own_value(RESERVE_MAX).as_i64().map_or(0, i64::unsigned_abs)
     }
 
     /// Whether folders whose names differ only in case are the same (`log.dirs.ignore.case`).

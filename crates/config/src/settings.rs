@@ -126,13 +126,19 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// The properties that a single node without a settings file sets to 1, so that groups and transactions can start.
-const ONE_FOR_A_SINGLE_NODE: [&str; 5] = [
-    "offsets.topic.replication.factor",
-    "transaction.state.log.replication.factor",
-    "transaction.state.log.min.isr",
-    "share.coordinator.state.topic.replication.factor",
-    "share.coordinator.state.topic.min.isr",
+/// The property that limits the free space which producers leave on a disk.
+pub const RESERVE_MAX: &str = "log.dir.reserve.max.bytes";
+/// Its value on a developer's machine, whose disk is often nearly full: 64 MiB.
+pub const SMALL_RESERVE: &str = "67108864";
+
+/// The defaults of a single node without a settings file. Groups and transactions could not start with Kafka's.
+const SINGLE_NODE_DEFAULTS: [(&str, &str); 6] = [
+    ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+    (RESERVE_MAX, SMALL_RESERVE),
 ];
 
 /// Settings by name.
@@ -163,18 +169,18 @@ impl Settings {
         ] {
             settings.set(name, value, Origin::BuiltIn);
         }
-        for name in ONE_FOR_A_SINGLE_NODE {
-            settings.set(name, "1", Origin::BuiltIn);
+        for (name, value) in SINGLE_NODE_DEFAULTS {
+            settings.set(name, value, Origin::BuiltIn);
         }
         settings
     }
 
-    /// Gives the internal topics Kafka's defaults again if this node is part of a larger cluster. To be called once all
+    /// Restores the usual defaults if this node is part of a larger cluster. To be called once all
     /// sources are applied, and `node.id` is known.
     pub fn drop_single_node_defaults_in_cluster(&mut self) {
         if !self.is_single_node() {
             let is_default = |name: &str, setting: &Setting| {
-                ONE_FOR_A_SINGLE_NODE.contains(&name) && setting.origin == Origin::BuiltIn
+                SINGLE_NODE_DEFAULTS.iter().any(|(single, _)| *single == name) && setting.origin == Origin::BuiltIn
             };
             self.entries.retain(|name, setting| !is_default(name, setting));
         }
@@ -301,6 +307,7 @@ mod tests {
         let file = Origin::File { file: "f".to_owned() };
         let variable = Origin::Variable { name: "V".to_owned() };
         let mut settings = Settings::built_in();
+        settings.remove(RESERVE_MAX);
         let names = |settings: &Settings, start: &str| {
             settings.iter().map(|(name, _)| name).filter(|name| name.starts_with(start)).collect::<Vec<_>>().join(",")
         };

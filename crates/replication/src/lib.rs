@@ -19,6 +19,7 @@ pub use directories::directory_description::{
     DescribeDirectoryError, DirectoryContent, DirectoryDescription, DirectoryError, ReplicaDescription,
 };
 pub use directories::directory_pools::{DirectoryPools, Fetcher, run_by_directory, run_for_topics};
+pub use directories::disk_reserve::DirectorySpace;
 pub use directories::hosted_directory::HostedDirectory;
 pub use directories::spare_space::release_if_needed as release_spare_space;
 pub use following::FollowedLeader;

@@ -58,6 +58,8 @@ pub struct ReplicaManagerOptions {
     pub directories: Vec<LogDirectory>,
     /// The log directories that could not be opened. They stay offline.
     pub unopened_directories: Vec<UnopenedDirectory>,
+    /// `log.dir.reserve.max.bytes`
+    pub reserve_bytes_max: u64,
     /// Resolves a topic's configuration from its overrides and the broker's defaults.
     pub resolve_topic_config: Box<ResolveTopicConfig>,
     /// Whether a log directory accepts no new partitions. Called anew for each decision.
@@ -230,8 +232,15 @@ impl ReplicaManager {
         let (failures, failed) = watch::channel(0);
         let environment = Arc::new(options.environment);
         let shared = Arc::default();
-        let host =
-            |directory| HostedDirectory::new(directory, failures.clone(), Arc::clone(&shared), &*environment.offload);
+        let host = |directory| {
+            HostedDirectory::new(
+                directory,
+                options.reserve_bytes_max,
+                failures.clone(),
+                Arc::clone(&shared),
+                &*environment.offload,
+            )
+        };
         let directories: Directories = Arc::new(options.directories.into_iter().map(host).collect());
         let offload = Arc::clone(&environment.offload);
         let peers = options.peers;

@@ -171,11 +171,11 @@ pub struct DiskSpace {
     pub usable_bytes: u64,
 }
 
-/// The number of bytes that producers leave free on a disk of this size: 5 %, and at most 2 GiB. Brokers keep this
-/// reserve, and tools report a disk that has less.
+/// The number of bytes that producers leave free on a disk of this size: 5 %, and at most `bytes_max`, which is the
+/// broker's `log.dir.reserve.max.bytes`.
 #[must_use]
-pub fn reserve_bytes(total_bytes: u64) -> u64 {
-    (total_bytes / 20).min(2 * 1024 * 1024 * 1024)
+pub fn reserve_bytes(total_bytes: u64, bytes_max: u64) -> u64 {
+    (total_bytes / 20).min(bytes_max)
 }
 
 /// A lock on a file. Released when dropped, or by the kernel when the process ends.

@@ -11,8 +11,8 @@ use dohle_bucket::Version;
 use dohle_config::ServerConfig;
 use dohle_log::{Chunk, RemoteError};
 use dohle_model::Offset;
-use dohle_replication::{HostedDirectory, Partition, PartitionKey, RateLimit};
-use dohle_seams::{DiskFile, DiskSpace, Environment, Offload, OffloadExt, OpenMode, RandomnessExt, reserve_bytes};
+use dohle_replication::{DirectorySpace, HostedDirectory, Partition, PartitionKey, RateLimit};
+use dohle_seams::{DiskFile, Environment, Offload, OffloadExt, OpenMode, RandomnessExt};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -77,9 +77,9 @@ pub(crate) struct Downloads {
 }
 
 /// Whether a disk can take downloads. They give way long before producers are refused.
-pub(crate) fn has_room(space: DiskSpace, size_bytes: u64) -> bool {
+pub(crate) fn has_room(space: DirectorySpace, size_bytes: u64) -> bool {
     // Some file systems do not know their size.
-    space.total_bytes == 0 || space.usable_bytes >= 2 * reserve_bytes(space.total_bytes) + size_bytes
+    space.total_bytes == 0 || space.usable_bytes >= 2 * space.reserve_bytes + size_bytes
 }
 
 impl Downloads {
@@ -271,7 +271,7 @@ impl TieredReplica {
 fn write_unnamed(environment: &Environment, partition: &Partition, bytes: &[u8]) -> io::Result<Arc<dyn DiskFile>> {
     let (Environment { disk, randomness, .. }, directory) = (environment, partition.directory());
     let _reading = directory.reading();
-    if !has_room(disk.space(directory.path())?, bytes.len() as u64) {
+    if !has_room(directory.read_space(&**disk)?, bytes.len() as u64) {
         return Err(io::ErrorKind::StorageFull.into());
     }
     // A start removes files with this suffix.

@@ -1,11 +1,13 @@
 //! Disks that are almost full, and completely full.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+use dohle_integration_tests::broker::binary;
 use dohle_integration_tests::events::{Event, acked};
 use dohle_integration_tests::families::{Family, Play};
 use dohle_integration_tests::nodes::{Nodes, single};
@@ -19,21 +21,31 @@ use crate::stage::{Suite, same, trial_with_brokers};
 
 /// The size of the disk. 6.4 MB of it are reserved.
 const SIZE: &str = "128m";
+/// The size of a disk whose usual reserve, 107 MB, is well above that of `dohle dev`.
+const CROWDED_SIZE: &str = "2g";
 const TOPIC: &str = "filling";
 
 pub(crate) fn trials(suite: &Arc<Suite>) -> Vec<Trial> {
     let suite = Arc::clone(suite);
-    vec![trial_with_brokers("full_disks::producers_continue_once_there_is_room", move || {
+    let continues = trial_with_brokers("full_disks::producers_continue_once_there_is_room", move || {
         if std::env::var_os("DOHLE_PORTABLE").is_some_and(|value| value == "1") {
             return Ok(Completion::ignored_with("SKIPPED: only Linux allocates the spare space for a start"));
         }
         let family = suite.families.iter().find(|family| family.name() == "librdkafka").context("no librdkafka")?;
-        let folder = TempDir::with_prefix("dohle-disk-")?;
-        let Ok(disk) = SmallDisk::mount(folder.path()) else {
-            return Ok(Completion::ignored_with("SKIPPED, missing: the permission to mount a small disk"));
-        };
-        produce_through_a_full_disk(&disk, family).map(|()| Completion::Completed)
-    })]
+        with_disk(SIZE, |disk| produce_through_a_full_disk(disk, family))
+    });
+    let crowded = trial_with_brokers("full_disks::dev_takes_records_on_a_crowded_disk_or_says_why_not", || {
+        with_disk(CROWDED_SIZE, start_dev_on_a_crowded_disk)
+    });
+    vec![continues, crowded]
+}
+
+fn with_disk(size: &str, test: impl FnOnce(&SmallDisk) -> Result<()>) -> Result<Completion> {
+    let folder = TempDir::with_prefix("dohle-disk-")?;
+    let Ok(disk) = SmallDisk::mount(folder.path(), size) else {
+        return Ok(Completion::ignored_with("SKIPPED, missing: the permission to mount a small disk"));
+    };
+    test(&disk).map(|()| Completion::Completed)
 }
 
 /// A file system in memory. It disappears with the process that holds it.
@@ -43,8 +55,8 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    fn mount(folder: &Path) -> Result<Self> {
-        let script = format!("mount -t tmpfs -o size={SIZE} none \"$PWD\" && echo mounted && cat");
+    fn mount(folder: &Path, size: &str) -> Result<Self> {
+        let script = format!("mount -t tmpfs -o size={size} none \"$PWD\" && echo mounted && cat");
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", &script]).current_dir(folder);
         let holder = Running::start("small disk", command)?;
@@ -73,10 +85,10 @@ impl SmallDisk {
 
     /// Fills the disk with a file of another program.
     fn fill(&self, name: &str, left_bytes: u64) -> Result<()> {
-        let bytes = vec![1; usize::try_from(self.free_bytes()?.saturating_sub(left_bytes))?];
-        match fs::write(self.path(name), bytes) {
+        let mut bytes = io::repeat(1).take(self.free_bytes()?.saturating_sub(left_bytes));
+        match io::copy(&mut bytes, &mut File::create(self.path(name))?) {
             // The broker writes, too.
-            Err(error) if error.kind() != std::io::ErrorKind::StorageFull => Err(error.into()),
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error.into()),
             _ => Ok(()),
         }
     }
@@ -131,5 +143,26 @@ fn produce_through_a_full_disk(disk: &SmallDisk, family: &Family) -> Result<()> 
     if nodes[1].log().iter().any(|line| line.contains("log directory failed")) {
         bail!("a log directory went offline\n{}", nodes.last_words());
     }
+    Ok(())
+}
+
+fn start_dev_on_a_crowded_disk(disk: &SmallDisk) -> Result<()> {
+    const ROUND_TRIP: &str = r#"echo tea | "$0" kafka-console-producer --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic parcels &&
+        "$0" kafka-get-offsets --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --topic parcels"#;
+    let run = || {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &disk.holder.id().to_string()]).env("TMPDIR", &disk.folder);
+        command.arg(binary()?).args(["dev", "--topic=parcels", "--", "sh", "-c", ROUND_TRIP]).arg(binary()?);
+        Running::start("dohle dev", command)?.finish(PATIENCE)
+    };
+
+    disk.fill("others", 100_000_000)?;
+    let finished = run()?;
+    ensure!(finished.output == ["parcels:0:1"], "the record has not arrived: {}", finished.text());
+
+    disk.fill("more", 40_000_000)?;
+    let finished = run()?;
+    let names_disk = finished.text().contains(&format!("the disk of {}", disk.folder.display()));
+    ensure!(finished.status.code() == Some(1) && names_disk, "the start is not refused: {}", finished.text());
     Ok(())
 }

@@ -46,13 +46,14 @@ pub(crate) async fn handle(
     Answer::Later(Box::pin(async move {
         let directories = replicas.describe_directories().await;
         DescribeLogDirsResponse {
-            results: directories.into_iter().map(|directory| result(directory, &wanted)).collect(),
+            results: directories.into_iter().map(|directory| result(directory, &wanted, request.wants_room)).collect(),
             ..DescribeLogDirsResponse::default()
         }
     }))
 }
 
-fn result(directory: DirectoryDescription, wanted: &RequestedPartitions) -> DescribeLogDirsResult {
+/// Only Dohle's own client asks for the fields about the room, so that no other one meets unknown tags.
+fn result(directory: DirectoryDescription, wanted: &RequestedPartitions, wants_room: bool) -> DescribeLogDirsResult {
     let log_dir = text(&directory.path);
     match directory.content {
         Ok(DirectoryContent { space, replicas }) => DescribeLogDirsResult {
@@ -62,6 +63,7 @@ fn result(directory: DirectoryDescription, wanted: &RequestedPartitions) -> Desc
             total_bytes: bytes(space.total_bytes),
             usable_bytes: bytes(space.usable_bytes),
             is_cordoned: directory.is_cordoned,
+            reserve_bytes: if wants_room { bytes(space.reserve_bytes) } else { -1 },
         },
         Err(reason) => {
             tracing::warn!(directory = log_dir, %reason, "cannot describe an offline log directory");

@@ -597,6 +597,7 @@ fn replica_manager_options(
         environment: environment.clone(),
         directories,
         unopened_directories,
+        reserve_bytes_max: config.log_dir_reserve_bytes_max(),
         resolve_topic_config: Box::new(move |overrides| TopicConfig::resolve(&server.load().topic_defaults, overrides)),
         is_cordoned: Box::new(move |log_dir| {
             server_now.load().is_cordoned(log_dir) && features::can_cordon_directories(&image.load())

@@ -13,7 +13,8 @@ use dohle_model::{PartitionIndex, TopicId};
 use dohle_protocol::messages::ReportLoadRequest;
 use dohle_protocol::messages::report_load_request::PartitionLoad;
 use dohle_quorum::ControllerKind;
-use dohle_seams::{DiskSpace, OffloadExt, reserve_bytes};
+use dohle_replication::HostedDirectory;
+use dohle_seams::OffloadExt;
 use tokio::time::sleep;
 
 use crate::node::safe_stop::lacks_api;
@@ -60,8 +61,9 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
 }
 
 /// How many bytes moves may add to a disk. `None` if its size is not known.
-fn room_bytes(DiskSpace { total_bytes, usable_bytes }: DiskSpace) -> Option<u64> {
-    dohle_controller::room_bytes(total_bytes, usable_bytes, reserve_bytes(total_bytes))
+fn room_bytes(directory: &HostedDirectory) -> Option<u64> {
+    let space = directory.recent_space();
+    dohle_controller::room_bytes(space.total_bytes, space.usable_bytes, space.reserve_bytes)
 }
 
 fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds) {
@@ -98,7 +100,7 @@ fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds
     // A new replica may land on any of them.
     let open =
         state.replicas.directories().iter().filter(|it| it.failure().is_none() && !state.replicas.is_cordoned(it));
-    let room_bytes = open.filter_map(|directory| room_bytes(directory.recent_space())).min();
+    let room_bytes = open.filter_map(|directory| room_bytes(directory)).min();
     let request = ReportLoadRequest {
         broker_id: state.node_id.0,
         broker_epoch: state.peers.broker_epoch.0,

@@ -354,7 +354,7 @@ async fn grows(client: &mut Client, topic: &str, count: i32) -> i16 {
 }
 
 async fn is_cordoned(client: &mut Client) -> bool {
-    let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
+    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
     let response: DescribeLogDirsResponse = client.call(ApiKey::DescribeLogDirs, 5, &request).await.unwrap();
     response.results[0].is_cordoned
 }

@@ -236,7 +236,10 @@ async fn describe_log_dirs(
         topic: (*topic).to_owned(),
         partitions: partitions.to_vec(),
     };
-    let request = DescribeLogDirsRequest { topics: topics.map(|topics| topics.iter().map(topic).collect()) };
+    let request = DescribeLogDirsRequest {
+        topics: topics.map(|topics| topics.iter().map(topic).collect()),
+        ..Default::default()
+    };
     client.call(ApiKey::DescribeLogDirs, version, &request).await.unwrap()
 }
 

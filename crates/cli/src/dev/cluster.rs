@@ -2,11 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::ExitStatus;
 
 use anyhow::{Context, ensure};
-use dohle_seams::Disk;
+use dohle_config::{RESERVE_MAX, ServerConfig};
+use dohle_model::readable::size;
 use dohle_seams::live::LiveDisk;
+use dohle_seams::{Disk, reserve_bytes};
 
 use super::folder::Folder;
 use super::layout::{self, Layout};
@@ -38,6 +41,7 @@ impl<'a> DevCluster<'a> {
             layout::check_access(&config)?;
             warnings.iter().filter(|_| id == 1).for_each(|warning| say(warning));
             if LiveDisk.facts(&log_dir.join("meta.properties"))?.is_none() {
+                check_room(&log_dir, &config)?;
                 empty_directories::format_as(&config, &self.folder.cluster_id, None, Voters::Static)?;
             }
         }
@@ -119,4 +123,21 @@ impl<'a> DevCluster<'a> {
         }
         logs
     }
+}
+
+/// Refuses to make a node that would take no record. Its clients would only time out.
+fn check_room(log_dir: &Path, config: &ServerConfig) -> anyhow::Result<()> {
+    let folder = log_dir.parent().unwrap_or(log_dir);
+    let space =
+        LiveDisk.space(folder).with_context(|| format!("cannot read the free space of {}", folder.display()))?;
+    let reserve = reserve_bytes(space.total_bytes, config.log_dir_reserve_bytes_max());
+    ensure!(
+        space.usable_bytes >= reserve,
+        "the disk of {} has {} free, and a node refuses records below {} ({RESERVE_MAX}): delete some files, or choose \
+         another disk with --data or TMPDIR",
+        folder.display(),
+        size(space.usable_bytes),
+        size(reserve)
+    );
+    Ok(())
 }

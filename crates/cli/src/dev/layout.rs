@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use dohle_client::Properties;
-use dohle_config::{ServerConfig, Settings};
+use dohle_config::{RESERVE_MAX, SMALL_RESERVE, ServerConfig, Settings};
 use dohle_seams::live::LiveDisk;
 
 use crate::client_service::{CONSOLE, REGISTRY};
@@ -98,6 +98,7 @@ impl Layout {
             format!("default.replication.factor={replicas}"),
             format!("transaction.state.log.min.isr={min_isr}"),
             format!("share.coordinator.state.topic.min.isr={min_isr}"),
+            format!("{RESERVE_MAX}={SMALL_RESERVE}"),
             "group.initial.rebalance.delay.ms=0".to_owned(),
             "group.streams.initial.rebalance.delay.ms=0".to_owned(),
             "monitoring.listener=".to_owned(),

@@ -21,6 +21,8 @@ use crate::command_line::ServerOptions;
 const LINES_KEPT: usize = 30;
 /// The end of the line with which the controller reports that a topic gets fewer replicas.
 const CAP_NOTE: &str = ", because of replication.factor.cap";
+/// The start of the warning with which a node begins to refuse records.
+const FULL_DISK_WARNING: &str = "the disk is almost full";
 
 /// A node that has been started. Dropping it kills the process.
 pub(super) struct NodeProcess {
@@ -145,6 +147,8 @@ async fn read_log(id: u8, log: Receiver, last_lines: Arc<Mutex<VecDeque<String>>
         } else if let Some((_, note)) = line.split_once(CAP_NOTE).and_then(|(start, _)| start.rsplit_once("the topic "))
         {
             say(&format!("the topic {note}, one on each node"));
+        } else if let Some(start) = line.find(FULL_DISK_WARNING) {
+            say(&format!("node {id}: {}", &line[start..]));
         }
         let mut last_lines = last_lines.lock();
         if last_lines.len() == LINES_KEPT {

@@ -262,7 +262,14 @@ pub(super) mod tests {
     fn log_dir(path: &str, usable_bytes: u64) -> LogDirDescription {
         let (total_bytes, usable_bytes) = (Some(100_000_000_000), Some(usable_bytes));
         let replicas = vec![ReplicaInfo { size_bytes: 1_234_567, ..Default::default() }];
-        LogDirDescription { path: path.to_owned(), total_bytes, usable_bytes, replicas, ..Default::default() }
+        LogDirDescription {
+            path: path.to_owned(),
+            total_bytes,
+            usable_bytes,
+            reserve_bytes: 2 << 30,
+            replicas,
+            ..Default::default()
+        }
     }
 
     pub(in crate::status) fn healthy() -> ClusterHealth {

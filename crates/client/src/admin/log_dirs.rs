@@ -36,6 +36,8 @@ pub struct LogDirDescription {
     pub total_bytes: Option<u64>,
     /// The free space on its volume. Brokers before Kafka 3.3 do not tell.
     pub usable_bytes: Option<u64>,
+    /// The free space below which a broker of Dohle refuses records. It is the default for a broker that does not tell.
+    pub reserve_bytes: u64,
     /// Whether it gets no new replicas. Brokers before Kafka 4.3 have no cordons.
     pub is_cordoned: bool,
     /// The replicas in it, in the broker's order.
@@ -96,12 +98,12 @@ impl Admin {
     }
 
     pub(super) async fn describe_log_dirs_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
-        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: None }).await
+        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: None, wants_room: true }).await
     }
 
     /// The log directories of a broker without their replicas, of which there may be very many.
     pub(super) async fn describe_disks_of(&self, broker: i32) -> Result<Vec<LogDirDescription>, ClientError> {
-        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: Some(Vec::new()) }).await
+        self.ask_for_log_dirs(broker, &DescribeLogDirsRequest { topics: Some(Vec::new()), wants_room: true }).await
     }
 
     async fn ask_for_log_dirs(
@@ -181,6 +183,14 @@ impl Admin {
     }
 }
 
+/// The reserve of a log directory. Version 0.3.0 has no setting for it, and does not tell it.
+pub(super) fn reserve_bytes_of(described: &DescribeLogDirsResult) -> u64 {
+    const FIXED_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+
+    let total_bytes = u64::try_from(described.total_bytes).unwrap_or(0);
+    u64::try_from(described.reserve_bytes).unwrap_or_else(|_| dohle_seams::reserve_bytes(total_bytes, FIXED_BYTES_MAX))
+}
+
 fn description(described: DescribeLogDirsResult) -> LogDirDescription {
     let replicas = described.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|it| ReplicaInfo {
@@ -191,6 +201,7 @@ fn description(described: DescribeLogDirsResult) -> LogDirDescription {
         })
     });
     LogDirDescription {
+        reserve_bytes: reserve_bytes_of(&described),
         replicas: replicas.collect(),
         path: described.log_dir,
         is_cordoned: described.is_cordoned,

@@ -49,7 +49,8 @@ impl Admin {
     ) -> Result<PartitionSizes, ClientError> {
         let topics =
             |partitions| by_topic(partitions).map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-        let request = &DescribeLogDirsRequest { topics: partitions.map(|it| topics(it).collect()) };
+        let request =
+            &DescribeLogDirsRequest { topics: partitions.map(|it| topics(it).collect()), ..Default::default() };
         let brokers = self.list_node_ids().await?;
         let cluster = &self.cluster.without_retries().operation("describeLogDirs");
         let calls = brokers.into_iter().map(|id| async move {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dohle_model::TopicPartition;
 use dohle_protocol::ErrorCode;
-use dohle_seams::DiskSpace;
 
+use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 use crate::replica_manager::{ReplicaManager, UnopenedDirectory};
@@ -31,7 +31,7 @@ pub struct DirectoryDescription {
 #[derive(Clone, Debug)]
 pub struct DirectoryContent {
     /// The size and free space of its file system.
-    pub space: DiskSpace,
+    pub space: DirectorySpace,
     /// Ordered by topic and partition.
     pub replicas: Vec<ReplicaDescription>,
 }
@@ -113,8 +113,7 @@ impl ReplicaManager {
     }
 
     fn content_of(&self, directory: &Arc<HostedDirectory>) -> Result<DirectoryContent, DescribeDirectoryError> {
-        let path = directory.path();
-        let space = self.environment().disk.space(path);
+        let space = directory.read_space(&*self.environment().disk);
         // A failure to read the free space does not take the directory offline: the next write will show whether the
         // disk works.
         let space = space.map_err(|error| DescribeDirectoryError::Space(Arc::new(error)));

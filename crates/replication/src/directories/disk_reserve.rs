@@ -5,18 +5,19 @@
 //! else may use the reserve: internal topics, transaction markers, metadata, checkpoints, and the files that deletions
 //! write.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dohle_model::readable::size;
-use dohle_seams::{DiskSpace, OffloadExt, reserve_bytes};
+use dohle_seams::{Disk, DiskSpace, OffloadExt, reserve_bytes};
 
 use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::spare_space;
 use crate::leading::append_completion::ProduceError;
 use crate::partition::Partition;
-use crate::removal::truncated_records::{TruncatedRetention, missing_bytes};
+use crate::removal::truncated_records::TruncatedRetention;
 use crate::replica_manager::ReplicaManager;
 
 /// The free space is read this often if nothing can use it up before.
@@ -26,36 +27,59 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Producers are expected to fill the page cache no faster than this.
 const WRITTEN_BYTES_PER_MS_MAX: u64 = 4 * 1024 * 1024;
 
-/// The number of free bytes from which producers may continue. More than the reserve, so that each deletion does not
-/// let in a few records at a time.
-pub(crate) fn resume_bytes(total_bytes: u64) -> u64 {
-    let reserve = reserve_bytes(total_bytes);
-    reserve + reserve / 2
+/// The size and free space of the disk that holds a log directory, with its reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectorySpace {
+    /// The total size in bytes. Some file systems do not know it, and report 0.
+    pub total_bytes: u64,
+    /// The space available to this process, in bytes.
+    pub usable_bytes: u64,
+    /// The space that producers leave free, in bytes.
+    pub reserve_bytes: u64,
+}
+
+impl DirectorySpace {
+    /// The number of free bytes from which producers may continue. More than the reserve, so that each deletion does
+    /// not let in a few records at a time.
+    pub(crate) fn resume_bytes(self) -> u64 {
+        self.reserve_bytes + self.reserve_bytes / 2
+    }
+
+    /// The bytes that the disk lacks until producers are safe from being refused.
+    pub(crate) fn missing_bytes(self) -> u64 {
+        self.resume_bytes().saturating_sub(self.usable_bytes)
+    }
+
+    fn of_disk(self) -> DiskSpace {
+        DiskSpace { total_bytes: self.total_bytes, usable_bytes: self.usable_bytes }
+    }
 }
 
 /// Whether the disk has too little space for records of producers, given whether it had before.
-fn is_short(space: DiskSpace, was_short: bool) -> bool {
-    let needed = if was_short { resume_bytes(space.total_bytes) } else { reserve_bytes(space.total_bytes) };
+fn is_short(space: DirectorySpace, was_short: bool) -> bool {
+    let needed = if was_short { space.resume_bytes() } else { space.reserve_bytes };
     space.usable_bytes < needed
 }
 
 /// Whether even the reserve is used up, given whether it was before. The spare space may just have been released.
-fn is_used_up(space: DiskSpace, was_used_up: bool) -> bool {
-    spare_space::is_needed(space) || (was_used_up && space.usable_bytes < reserve_bytes(space.total_bytes) / 2)
+fn is_used_up(space: DirectorySpace, was_used_up: bool) -> bool {
+    spare_space::is_needed(space.of_disk()) || (was_used_up && space.usable_bytes < space.reserve_bytes / 2)
 }
 
 /// When to read the free space again: before the fastest producer could use up the reserve.
-fn next_sample(space: DiskSpace, is_short: bool) -> Duration {
+fn next_sample(space: DirectorySpace, is_short: bool) -> Duration {
     if is_short {
         return SAMPLE_INTERVAL_MAX;
     }
-    let left = space.usable_bytes.saturating_sub(reserve_bytes(space.total_bytes));
+    let left = space.usable_bytes.saturating_sub(space.reserve_bytes);
     Duration::from_millis(left / WRITTEN_BYTES_PER_MS_MAX).clamp(SAMPLE_INTERVAL_MIN, SAMPLE_INTERVAL_MAX)
 }
 
 /// The reserve of the disk that holds a log directory.
 #[derive(Debug, Default)]
 pub(crate) struct DiskReserve {
+    /// `log.dir.reserve.max.bytes`
+    bytes_max: u64,
     is_short: AtomicBool,
     is_used_up: AtomicBool,
     /// As last read, for messages and metrics.
@@ -64,6 +88,14 @@ pub(crate) struct DiskReserve {
 }
 
 impl DiskReserve {
+    pub(crate) fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    fn applied_to(&self, DiskSpace { total_bytes, usable_bytes }: DiskSpace) -> DirectorySpace {
+        DirectorySpace { total_bytes, usable_bytes, reserve_bytes: reserve_bytes(total_bytes, self.bytes_max) }
+    }
+
     /// Whether records of producers are refused. Read for every append.
     pub(crate) fn is_short(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
@@ -75,15 +107,15 @@ impl DiskReserve {
     }
 
     /// The size and free space of the disk, as last read. Zeros before that.
-    pub(crate) fn space(&self) -> DiskSpace {
-        DiskSpace {
+    fn space(&self) -> DirectorySpace {
+        self.applied_to(DiskSpace {
             total_bytes: self.total_bytes.load(Ordering::Relaxed),
             usable_bytes: self.usable_bytes.load(Ordering::Relaxed),
-        }
+        })
     }
 
     /// Returns whether replicas have lost or gained room.
-    fn set(&self, space: DiskSpace, is_short: bool) -> bool {
+    fn set(&self, space: DirectorySpace, is_short: bool) -> bool {
         self.total_bytes.store(space.total_bytes, Ordering::Relaxed);
         self.usable_bytes.store(space.usable_bytes, Ordering::Relaxed);
         let is_used_up = is_used_up(space, self.is_used_up.load(Ordering::Relaxed));
@@ -101,14 +133,24 @@ impl HostedDirectory {
 
     /// The size and free space of the disk as of the last look, at most a second ago. Zeros before the first one.
     #[must_use]
-    pub fn recent_space(&self) -> DiskSpace {
+    pub fn recent_space(&self) -> DirectorySpace {
         self.reserve().space()
+    }
+
+    /// Reads the size and free space of the disk. Blocks.
+    ///
+    /// # Errors
+    /// Returns the disk's error.
+    pub fn read_space(&self, disk: &dyn Disk) -> io::Result<DirectorySpace> {
+        Ok(self.reserve().applied_to(disk.space(self.path())?))
     }
 
     /// The refusal of records while the disk is almost full.
     fn refusal(&self) -> ProduceError {
-        let DiskSpace { total_bytes, usable_bytes } = self.recent_space();
-        let (path, free, needed) = (self.path().display(), size(usable_bytes), size(resume_bytes(total_bytes)));
+        let space = self.recent_space();
+        let path = self.path().display();
+        let free = size(space.usable_bytes);
+        let needed = size(space.resume_bytes());
         let message =
             format!("the disk of {path} is almost full: {free} free, {needed} needed to accept records again");
         ProduceError::NoSpace(message.into())
@@ -116,20 +158,21 @@ impl HostedDirectory {
 
     /// Applies a look at the disk's free space. Returns when to look again. `prepare` runs before producers may
     /// continue; they wait for another look if it returns false. Blocks as long as `prepare` does.
-    pub(crate) fn on_space(&self, space: DiskSpace, prepare: impl FnOnce() -> bool) -> Duration {
+    pub(crate) fn on_space(&self, space: DirectorySpace, prepare: impl FnOnce() -> bool) -> Duration {
         let was_short = self.is_almost_full();
         let is_short = is_short(space, was_short) || (was_short && !prepare());
         if self.reserve().set(space, is_short) {
             self.notify();
         }
         let (directory, free_bytes) = (self.path().display(), space.usable_bytes);
-        let needed_bytes = resume_bytes(space.total_bytes);
+        let needed_bytes = space.resume_bytes();
         if is_short && !was_short {
             tracing::warn!(
                 %directory,
                 free_bytes,
                 needed_bytes,
-                "the disk is almost full; producers have to wait: delete records or topics, or enlarge the disk"
+                "the disk is almost full; producers have to wait: delete records, topics or other files, enlarge the \
+                 disk, or lower log.dir.reserve.max.bytes"
             );
         } else if was_short && !is_short {
             tracing::info!(%directory, free_bytes, needed_bytes, "the disk has room again; producers may continue");
@@ -173,20 +216,20 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
         let look = move || {
             let disk = &*manager.environment().disk;
             // If this fails, the next write shows whether the disk works.
-            let Ok(mut space) = disk.space(directory.path()) else { return SAMPLE_INTERVAL_MAX };
-            if counts_truncated || (missing_bytes(space) > 0 && directory.truncated_bytes() > 0) {
-                directory.delete_truncated(manager.environment(), TruncatedRetention::default(), missing_bytes(space));
-                space = disk.space(directory.path()).unwrap_or(space);
+            let Ok(mut space) = directory.read_space(disk) else { return SAMPLE_INTERVAL_MAX };
+            if counts_truncated || (space.missing_bytes() > 0 && directory.truncated_bytes() > 0) {
+                directory.delete_truncated(manager.environment(), TruncatedRetention::default(), space.missing_bytes());
+                space = directory.read_space(disk).unwrap_or(space);
             }
             let pause = directory.on_space(space, || {
                 // Entries of partitions that were deleted meanwhile must not apply to new ones of the same name.
                 Checkpoint::ALL.into_iter().all(|checkpoint| manager.write_checkpoint(&directory, checkpoint).is_ok())
             });
-            if spare_space::is_needed(space) {
+            if spare_space::is_needed(space.of_disk()) {
                 spare_space::release_if_needed(disk, directory.path());
-            } else if space.usable_bytes >= resume_bytes(space.total_bytes) {
+            } else if space.usable_bytes >= space.resume_bytes() {
                 // Without it, a node whose disk is filled by other programs may have to wait for space when it starts.
-                let _ = spare_space::set_aside(disk, directory.path(), space);
+                let _ = spare_space::set_aside(disk, directory.path(), space.of_disk());
             }
             pause
         };
@@ -201,15 +244,15 @@ mod tests {
 
     const GIB: u64 = 1024 * 1024 * 1024;
 
-    fn space(total_bytes: u64, usable_bytes: u64) -> DiskSpace {
-        DiskSpace { total_bytes, usable_bytes }
+    fn space(total_bytes: u64, usable_bytes: u64) -> DirectorySpace {
+        DiskReserve::new(2 * GIB).applied_to(DiskSpace { total_bytes, usable_bytes })
     }
 
     #[test]
-    fn reserve_is_five_percent_and_at_most_two_gib() {
+    fn reserve_is_five_percent_and_at_most_its_limit() {
         let cases = [(0, 0), (20_000, 1000), (20 * GIB, GIB), (40 * GIB, 2 * GIB), (8000 * GIB, 2 * GIB)];
         for (total, reserve) in cases {
-            assert_eq!(reserve_bytes(total), reserve, "of {total}");
+            assert_eq!(space(total, 0).reserve_bytes, reserve, "of {total}");
         }
     }
 

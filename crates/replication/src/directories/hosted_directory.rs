@@ -108,6 +108,7 @@ pub(crate) struct SharedState {
 impl HostedDirectory {
     pub(crate) fn new(
         log_directory: LogDirectory,
+        reserve_bytes_max: u64,
         changes: watch::Sender<usize>,
         shared: Arc<SharedState>,
         offload: &dyn Offload,
@@ -122,7 +123,7 @@ impl HostedDirectory {
             shortage_reported: Mutex::default(),
             progress: DiskProgress::default(),
             read_progress: DiskProgress::default(),
-            reserve: DiskReserve::default(),
+            reserve: DiskReserve::new(reserve_bytes_max),
             truncated: TruncatedRecords::default(),
             unreadable: Mutex::default(),
             folder_names: Default::default(),

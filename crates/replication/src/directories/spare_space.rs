@@ -11,9 +11,9 @@ const FILE: &str = ".spare-space";
 /// The metadata store writes up to 10 MiB when it opens.
 const SPARE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The space to set aside on a disk of this size: half of the reserve on a small one.
+/// The space to set aside on a disk of this size: half of the smallest reserve that can be configured.
 fn spare_bytes(total_bytes: u64) -> u64 {
-    (reserve_bytes(total_bytes) / 2).min(SPARE_BYTES_MAX)
+    reserve_bytes(total_bytes, 2 * SPARE_BYTES_MAX) / 2
 }
 
 /// Whether the spare space is needed.

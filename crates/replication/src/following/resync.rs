@@ -22,7 +22,6 @@ use tokio::time::Instant;
 
 pub(crate) use self::progress::{DeleteRetention, FetchRound, GapLease};
 use self::progress::{Outcome, ResyncProgress};
-use crate::directories::disk_reserve::resume_bytes;
 use crate::following::{Destination, FetchedRecords, FollowerPosition, FollowingError};
 use crate::partition::{Partition, Role};
 use crate::removal::Removal;
@@ -205,13 +204,13 @@ impl Partition {
     /// Checks that the copy leaves room for producers. Its final size is unknown, so it gives way only when it gets
     /// there.
     fn check_room_for_copy(&self, copied_bytes: u64, new_bytes: u64) -> Result<(), FollowingError> {
-        let mut space = self.environment.disk.space(self.directory().path())?;
-        let required_bytes = resume_bytes(space.total_bytes) + new_bytes;
+        let mut space = self.directory().read_space(&*self.environment.disk)?;
+        let required_bytes = space.resume_bytes() + new_bytes;
         let missing_bytes = required_bytes.saturating_sub(space.usable_bytes);
         if missing_bytes > 0 && self.directory().truncated_bytes() > 0 {
             // Otherwise the log that the last resync has set aside could keep this replica out of sync for days.
             self.directory().delete_replaced(&self.environment, missing_bytes)?;
-            space = self.environment.disk.space(self.directory().path())?;
+            space = self.directory().read_space(&*self.environment.disk)?;
         }
         if space.usable_bytes >= required_bytes {
             return Ok(());

@@ -13,7 +13,6 @@ use parking_lot::MutexGuard;
 use super::deleting::delete_files_later;
 use super::rules::Disposal;
 use super::{Removal, RemovalError, halfway};
-use crate::directories::disk_reserve::resume_bytes;
 use crate::partition::Partition;
 
 /// Ample room for the files of an empty log.
@@ -227,10 +226,10 @@ impl<'a> Remover<'a> {
 
 /// The bytes that the copy of a truncated tail may take without keeping producers waiting.
 fn room_for_copy(partition: &Partition) -> io::Result<u64> {
-    let space = partition.environment.disk.space(partition.directory().path())?;
+    let space = partition.directory().read_space(&*partition.environment.disk)?;
     // Some file systems do not know their size.
     if space.total_bytes == 0 {
         return Ok(u64::MAX);
     }
-    Ok(space.usable_bytes.saturating_sub(resume_bytes(space.total_bytes)))
+    Ok(space.usable_bytes.saturating_sub(space.resume_bytes()))
 }

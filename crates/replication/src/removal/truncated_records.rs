@@ -8,11 +8,10 @@ use std::time::Duration;
 use dohle_config::ServerConfig;
 use dohle_log::{TruncatedFolder, TruncationCause};
 use dohle_model::LeaderEpoch;
-use dohle_seams::{DiskSpace, Environment};
+use dohle_seams::Environment;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::directories::disk_reserve::resume_bytes;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 
@@ -66,11 +65,6 @@ impl TruncatedRecords {
             *rebuild = Some((first_epoch, Instant::now()));
         }
     }
-}
-
-/// The bytes that a disk lacks until producers are safe from being refused.
-pub(crate) fn missing_bytes(space: DiskSpace) -> u64 {
-    resume_bytes(space.total_bytes).saturating_sub(space.usable_bytes)
 }
 
 impl Partition {

@@ -21,7 +21,6 @@ use tokio::time::timeout;
 use super::checking::on_disk;
 use super::sources::{Sources, Supply};
 use super::{Diagnosis, STEP_BYTES, pace};
-use crate::directories::disk_reserve::resume_bytes;
 use crate::partition::Partition;
 use crate::removal::{Removal, RemovalError};
 use crate::replica_manager::ReplicaManager;
@@ -431,9 +430,9 @@ impl Partition {
 
     /// A repair leaves the room that producers need.
     fn check_room_for_repair(&self, size_bytes: u64) -> Result<(), RepairError> {
-        let space = self.environment.disk.space(self.directory().path())?;
+        let space = self.directory().read_space(&*self.environment.disk)?;
         // Some file systems do not know their size.
-        let is_short = space.total_bytes > 0 && space.usable_bytes < resume_bytes(space.total_bytes) + size_bytes;
+        let is_short = space.total_bytes > 0 && space.usable_bytes < space.resume_bytes() + size_bytes;
         if is_short { Err(RepairError::NoRoom(size_bytes)) } else { Ok(()) }
     }
 

@@ -11,11 +11,12 @@ use dohle_protocol::ErrorCode;
 use dohle_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_protocol::validation::ValidatedBatch;
-use dohle_seams::{Disk, DiskSpace};
+use dohle_seams::Disk;
 use tokio::time::Instant;
 
 use super::manager::{Metadata, folders_in, id, new_world, remove, set, start, topic};
 use super::{append, batch, end, fixture, offloaded, open};
+use crate::directories::disk_reserve::DirectorySpace;
 use crate::leading::append_completion::AppendCompletion;
 use crate::leading::append_queue::RequiredAcks;
 use crate::replica_manager::ReplicaManager;
@@ -32,7 +33,11 @@ async fn almost_full_disk_refuses_records_and_nothing_else() {
     let fixture = fixture(TopicConfig::default());
     let partition = &fixture.partition;
     append(partition, "a", RequiredAcks::All).await.unwrap();
-    let look = |usable_bytes| fixture.directory.on_space(DiskSpace { total_bytes: 100_000_000, usable_bytes }, || true);
+    let look = |usable_bytes| {
+        fixture
+            .directory
+            .on_space(DirectorySpace { total_bytes: 100_000_000, usable_bytes, reserve_bytes: 5_000_000 }, || true)
+    };
     look(4_000_000);
     for acks in [RequiredAcks::All, RequiredAcks::Leader] {
         let refused = append(partition, "b", acks).await.unwrap_err();
@@ -211,7 +216,9 @@ async fn replica_without_room_is_withdrawn_while_others_are_in_sync() {
     manager.apply(&metadata.change(&topic("orders", 1, 1)), || ()).await;
     let directory = &manager.directories()[0];
     let mut changes = manager.directory_changes();
-    let look = |usable_bytes| directory.on_space(DiskSpace { total_bytes: 100_000_000, usable_bytes }, || true);
+    let look = |usable_bytes| {
+        directory.on_space(DirectorySpace { total_bytes: 100_000_000, usable_bytes, reserve_bytes: 5_000_000 }, || true)
+    };
     look(50_000_000);
     assert!(!changes.has_changed().unwrap());
     assert_eq!(reported(&manager, &mut metadata, &[1, 2], directory.id()), []);

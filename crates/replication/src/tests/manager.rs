@@ -152,6 +152,7 @@ pub(super) fn options(
         environment: environment.clone(),
         directories: folders.iter().map(open).collect(),
         unopened_directories: unopened,
+        reserve_bytes_max: server.log_dir_reserve_bytes_max(),
         compaction: CompactionSettings::of(&server),
         maintenance: MaintenanceIntervals::of(&server),
         resolve_topic_config: Box::new(move |overrides: &BTreeMap<String, String>| {

@@ -94,7 +94,7 @@ pub(crate) fn open(disk: Arc<SimulatedDisk>, environment: Environment, config: T
     })
     .unwrap();
     let high_watermark = log_directory.high_watermark(&topic_partition());
-    let directory = HostedDirectory::new(log_directory, sender, Arc::default(), &*environment.offload);
+    let directory = HostedDirectory::new(log_directory, u64::MAX, sender, Arc::default(), &*environment.offload);
     let partition = Partition::new(
         topic_partition(),
         config,

@@ -232,7 +232,7 @@ async fn resync_waits_for_room_instead_of_filling_the_disk() {
     assert_eq!(pair.answer(4).await, [3, 0], "further fetches would make the leader retain its tombstones");
     assert!(!pair.has_copy());
     pair.follower.disk.set_capacity_bytes(None);
-    pair.follower.directory.on_space(pair.follower.disk.space(Path::new("/data")).unwrap(), || true);
+    pair.follower.directory.on_space(pair.follower.directory.read_space(&*pair.follower.disk).unwrap(), || true);
     pair.answer(99).await;
     assert_eq!(keys(&pair.follower.partition), "b c d z");
 }

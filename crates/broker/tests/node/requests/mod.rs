@@ -170,7 +170,7 @@ pub fn request(api: ApiKey, version: i16, topic_id: Uuid) -> Bytes {
         }
         ApiKey::DescribeLogDirs => {
             let topics = Some(vec![DescribableLogDirTopic { topic: topic(), partitions: vec![0] }]);
-            encode(&DescribeLogDirsRequest { topics }, version)
+            encode(&DescribeLogDirsRequest { topics, ..Default::default() }, version)
         }
         ApiKey::DeleteGroups => encode(&DeleteGroupsRequest { groups_names: vec![group_id()] }, version),
         ApiKey::OffsetDelete => {

@@ -45,7 +45,7 @@ impl Admin {
             return Ok(RunningMoves::default());
         }
         let topics = by_topic(&partitions).map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-        let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+        let request = DescribeLogDirsRequest { topics: Some(topics.collect()), ..Default::default() };
         let directories = self.read_log_dirs(&self.list_node_ids().await?, &request).await?;
         let mut running = RunningMoves { answered: directories.keys().copied().collect(), ..RunningMoves::default() };
         // The broker of each replica, whether it is a future one, and its size.

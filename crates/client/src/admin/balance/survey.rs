@@ -8,9 +8,9 @@ use dohle_model::BrokerId;
 use dohle_protocol::ErrorCode;
 use dohle_protocol::messages::DescribeLogDirsRequest;
 use dohle_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use dohle_seams::reserve_bytes;
 use futures_util::future::join_all;
 
+use crate::admin::log_dirs::reserve_bytes_of;
 use crate::admin::{Admin, PartitionInfo, Rates};
 use crate::cluster::Route;
 use crate::errors::ClientError;
@@ -78,7 +78,8 @@ impl Admin {
         };
         nodes.sort_by_key(|node| node.id);
         let alive = nodes.iter().filter(|node| !node.is_fenced).map(|node| node.id).collect();
-        let mut directories = self.read_log_dirs(&alive, &DescribeLogDirsRequest { topics: None }).await?;
+        let mut directories =
+            self.read_log_dirs(&alive, &DescribeLogDirsRequest { topics: None, wants_room: true }).await?;
         let reassignments = self.list_partition_reassignments(None).await?;
         let topics = self.list_topics().await?;
         let rates = match self.describe_topic_rates(None).await {
@@ -143,7 +144,8 @@ impl Admin {
         &self,
         brokers: &BTreeSet<i32>,
     ) -> Result<BTreeMap<i32, BTreeMap<String, Disk>>, ClientError> {
-        let directories = self.read_log_dirs(brokers, &DescribeLogDirsRequest { topics: Some(Vec::new()) }).await?;
+        let directories =
+            self.read_log_dirs(brokers, &DescribeLogDirsRequest { topics: Some(Vec::new()), wants_room: true }).await?;
         let by_path =
             |online: &[DescribeLogDirsResult]| online.iter().map(|it| (it.log_dir.clone(), disk(it))).collect();
         Ok(directories.iter().map(|(id, online)| (*id, by_path(online))).collect())
@@ -249,7 +251,7 @@ impl Survey {
 
 fn disk(directory: &DescribeLogDirsResult) -> Disk {
     let space = u64::try_from(directory.total_bytes).ok().zip(u64::try_from(directory.usable_bytes).ok());
-    let room_bytes = space.and_then(|(total, usable)| room_bytes(total, usable, reserve_bytes(total)));
+    let room_bytes = space.and_then(|(total, usable)| room_bytes(total, usable, reserve_bytes_of(directory)));
     Disk { is_cordoned: directory.is_cordoned, room_bytes }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dohle_balancer::Racks;
 use dohle_model::{BrokerId, TopicName, Uuid};
-use dohle_seams::reserve_bytes;
 
 use super::{AffectedPartitions, Finding, NAMED_MAX};
 use crate::admin::dead_letters::JOURNAL_SUFFIX;
@@ -92,7 +91,7 @@ impl LogDirDescription {
     /// Whether less than the reserve is free, so that a broker of Dohle refuses records.
     #[must_use]
     pub fn is_almost_full(&self) -> bool {
-        self.usable_bytes.zip(self.total_bytes).is_some_and(|(free, total)| free < reserve_bytes(total))
+        self.usable_bytes.is_some_and(|free| free < self.reserve_bytes)
     }
 }
 
