@@ -9,7 +9,8 @@ use crate::{Broker, Disk};
 const UNLIMITED: i128 = i128::MAX / 2;
 
 /// How many bytes moves may add to a disk of which producers leave `reserve_bytes` free. Moves leave twice as much, and
-/// at least a twentieth of the disk, so that producers go on. `None` if the size of the disk is not known.
+/// at least a twentieth of the disk, so that producers go on. `usable_bytes` includes the copies that the broker
+/// would delete for a move. `None` if the size of the disk is not known.
 #[must_use]
 pub fn room_bytes(total_bytes: u64, usable_bytes: u64, reserve_bytes: u64) -> Option<u64> {
     (total_bytes > 0).then(|| usable_bytes.saturating_sub((2 * reserve_bytes).max(total_bytes / 20)))

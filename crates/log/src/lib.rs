@@ -85,7 +85,7 @@ pub use remote::{
 };
 pub use replacement::ReplacementFolder;
 pub use retention::{Expiry, RemovedFiles};
-pub use strays::StrayPartition;
+pub use strays::{SegmentFiles, StrayPartition};
 pub use transaction_index::AbortedTransaction;
 pub use transaction_verification::precedes;
 pub use truncated_records::{KeptTruncation, TruncatedFolder, TruncationCause, TruncationKeeper};

@@ -27,6 +27,9 @@ pub(crate) const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const CLEANED_ENDS: &str = "cleaner-offset-checkpoint";
 
+/// The longest name of a folder that file systems accept.
+pub(crate) const NAME_BYTES_MAX: usize = 255;
+
 /// The owner and identity of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
@@ -509,7 +512,6 @@ impl LogDirectory {
 
     /// Returns the path `TOPIC-P.<unique>-SUFFIX`.
     pub(crate) fn suffixed_path(&self, partition: &TopicPartition, unique: &str, suffix: &str) -> PathBuf {
-        const NAME_BYTES_MAX: usize = 255;
         // Only the topic's name is cut: Kafka does not start beside a folder without the number of a partition.
         let ending = format!("-{}.{unique}-{suffix}", partition.partition);
         let mut name = partition.topic.to_string();

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dohle_model::{LeaderEpoch, TopicPartition};
+use dohle_model::{LeaderEpoch, Offset, TopicPartition};
 use dohle_seams::Disk;
 
 use crate::folder::base_offset_of;
@@ -31,13 +31,30 @@ pub struct StrayPartition {
     pub size_bytes: u64,
 }
 
-/// Returns the size of the segments in a folder.
-pub(crate) fn segment_bytes_in(disk: &dyn Disk, folder: &Path) -> io::Result<u64> {
-    let mut size_bytes = 0;
-    for entry in disk.list(folder)?.iter().filter(|entry| base_offset_of(&entry.name, "log").is_some()) {
-        size_bytes += disk.facts(&folder.join(&entry.name))?.map_or(0, |facts| facts.size_bytes);
+/// What the names and sizes of the segments in a folder tell.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentFiles {
+    /// The size of all segments.
+    pub size_bytes: u64,
+    /// The base offset of the last segment.
+    pub last_base_offset: Offset,
+    /// When a segment was last written, in milliseconds since 1970.
+    pub modified_ms: i64,
+}
+
+impl SegmentFiles {
+    pub(crate) fn of(disk: &dyn Disk, folder: &Path) -> io::Result<Self> {
+        let mut files = Self::default();
+        for entry in disk.list(folder)? {
+            let Some(base_offset) = base_offset_of(&entry.name, "log") else { continue };
+            let Some(facts) = disk.facts(&folder.join(&entry.name))? else { continue };
+
+            files.size_bytes += facts.size_bytes;
+            files.last_base_offset = files.last_base_offset.max(base_offset);
+            files.modified_ms = files.modified_ms.max(facts.modified_ms);
+        }
+        Ok(files)
     }
-    Ok(size_bytes)
 }
 
 impl LogDirectory {
@@ -51,7 +68,7 @@ impl LogDirectory {
             let Ok(Some(metadata)) = partition_metadata::read(&*self.disk, &folder.path) else { continue };
             let epochs = LeaderEpochs::open(Arc::clone(&self.disk), &folder.path);
             strays.push(StrayPartition {
-                size_bytes: segment_bytes_in(&*self.disk, &folder.path)?,
+                size_bytes: SegmentFiles::of(&*self.disk, &folder.path)?.size_bytes,
                 latest_epoch: epochs.ok().and_then(|epochs| epochs.latest()),
                 partition: folder.partition,
                 path: folder.path,

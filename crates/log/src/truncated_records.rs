@@ -15,10 +15,10 @@ use dohle_seams::{Disk, Fault, OpenMode};
 
 use crate::folder::Folder;
 use crate::kept_aside::copy_region;
-use crate::log_directory::LogDirectory;
+use crate::log_directory::{LogDirectory, NAME_BYTES_MAX};
 use crate::partition_metadata;
 use crate::segment::Segment;
-use crate::strays::{STRAY, segment_bytes_in};
+use crate::strays::{STRAY, SegmentFiles};
 use crate::waiting::Waiting;
 
 const DIGITS: usize = 12;
@@ -27,11 +27,12 @@ const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
 /// Why records have left a log. Those of the first cause are less likely to be needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TruncationCause {
-    /// The follower has replaced its whole log, because its leader has compacted or deleted records that it lacked.
+    /// The replica has given them up in the ordinary course of replication: its leader has compacted or deleted them,
+    /// they were never committed, or a repair has replaced them.
     Replacement,
-    /// They were beyond the topic's retention.
+    /// They were beyond a retention that may be outdated.
     Retention,
-    /// The leader lacks them.
+    /// The leader lacks them, although they may have been committed. They may be the last copy.
     Divergence,
 }
 
@@ -62,8 +63,18 @@ pub struct TruncatedFolder {
     pub truncated_at_ms: i64,
     /// Its path.
     pub path: PathBuf,
-    /// The size of its segments.
-    pub size_bytes: u64,
+    /// The partition that the records were in, see [`Self::has_cut_name`].
+    pub partition: TopicPartition,
+    /// Its segments.
+    pub segments: SegmentFiles,
+}
+
+impl TruncatedFolder {
+    /// Whether the topic's name may be longer than that in [`Self::partition`].
+    #[must_use]
+    pub fn has_cut_name(&self) -> bool {
+        self.path.file_name().is_some_and(|name| name.len() == NAME_BYTES_MAX)
+    }
 }
 
 /// Takes the records of one truncation.
@@ -116,8 +127,14 @@ impl LogDirectory {
             if let Some((cause, truncated_at_ms)) = marked
                 && self.disk.facts(&folder.path.join(partition_metadata::FILE_NAME))?.is_none()
             {
-                let size_bytes = segment_bytes_in(&*self.disk, &folder.path)?;
-                found.push(TruncatedFolder { cause, truncated_at_ms, path: folder.path, size_bytes });
+                let segments = SegmentFiles::of(&*self.disk, &folder.path)?;
+                found.push(TruncatedFolder {
+                    cause,
+                    truncated_at_ms,
+                    path: folder.path,
+                    partition: folder.partition,
+                    segments,
+                });
             }
         }
         found.sort();
@@ -155,7 +172,7 @@ impl TruncationKeeper {
         let folder = &self.kept.path;
         self.disk.remove_file(&folder.join(partition_metadata::FILE_NAME))?;
         self.disk.sync_directory(folder)?;
-        self.kept.kept_bytes = segment_bytes_in(&*self.disk, folder)?;
+        self.kept.kept_bytes = SegmentFiles::of(&*self.disk, folder)?.size_bytes;
         Ok(())
     }
 

@@ -531,7 +531,10 @@ impl Partition {
     /// Advances the high watermark to the leader's, but not beyond the end of this log. It needs the log's lock: once
     /// this broker leads, the former leader's high watermark says nothing about this log.
     fn follow_high_watermark(&self, log: &mut LockedLog<'_>, leaders: Offset) {
-        self.lags.store(leaders > self.reader().log_end_offset(), Ordering::Relaxed);
+        let lags = leaders > self.reader().log_end_offset();
+        if self.lags.swap(lags, Ordering::Relaxed) && !lags {
+            self.directory().truncated().request_review();
+        }
         log.follow_high_watermark(leaders);
     }
 }

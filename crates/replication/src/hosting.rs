@@ -239,6 +239,13 @@ impl ReplicaManager {
         self.follow_for_a_while(leaving.chain(now).collect()).await;
         publish();
         self.follow_for_a_while(after_publishing).await;
+
+        if self.directories().iter().any(|directory| directory.truncated_bytes() > 0) {
+            let deleted = delta.touched.topics().filter(|id| delta.to.topic_by_id(*id).is_none());
+            self.delete_copies_in_background(
+                deleted.filter_map(|id| Some(before.topic_by_id(id)?.name.clone())).collect(),
+            );
+        }
     }
 
     /// Whether this broker leads the partition, and others do in `image`.
@@ -265,7 +272,7 @@ impl ReplicaManager {
         affected
     }
 
-    fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
+    pub(crate) fn config_of(&self, image: &Image, topic: &TopicImage) -> TopicConfig {
         let config = self.resolve_topic_config(&image.topic_overrides(&topic.name));
         let is_suspended = image.mirrors().topic(topic.id).is_some_and(MirrorTopic::suspends_retention);
         if is_suspended { TopicConfig { retention_ms: -1, retention_bytes: -1, ..config } } else { config }

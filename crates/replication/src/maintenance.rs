@@ -2,6 +2,7 @@
 //! task of its own for every log directory, so that a disk that hangs holds up no other one. Other tasks compact, check
 //! and repair logs, watch the free space, and close the partitions of failed directories.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -229,8 +230,8 @@ impl ReplicaManager {
                 partition.apply_retention();
             }
             if at.truncated_bytes() > 0 && at.failure().is_none() {
-                let time_ms = truncated.time_ms.filter(|_| manager.clock_lead().is_none());
-                at.delete_truncated(manager.environment(), TruncatedRetention { time_ms, ..truncated }, 0);
+                manager.delete_obsolete_copies(&at, &BTreeSet::new());
+                at.delete_truncated(manager.environment(), truncated, manager.expiry_time_ms());
             }
         };
         directory.pools().upkeep.run(delete).await;

@@ -283,7 +283,7 @@ impl ReplicaManager {
             has_other_defaults: AtomicBool::new(false),
             maintenance: Mutex::new(None),
         });
-        let FoundFolders { strays, unsigned, replaced } = manager.explain_folders(image).await?;
+        let FoundFolders { strays, deleted_topics, unsigned, replaced } = manager.explain_folders(image).await?;
         manager.forget_clean_shutdowns().await?;
         manager.hosting.note_strays(strays.iter().map(|(_, topic_partition)| topic_partition.clone()).collect());
         manager.set_strays_aside(strays).await?;
@@ -293,6 +293,7 @@ impl ReplicaManager {
         manager.replace_stale_checkpoints().await;
         manager.sign_folders_in_background(&unsigned, image.metadata_offset());
         manager.remove_leftovers_in_background();
+        manager.delete_copies_in_background(deleted_topics);
         manager.repeat_moves(interrupted);
         let mut jobs = maintenance::start(&manager, &options.maintenance, failed);
         jobs.spawn_on(Arc::clone(&manager.isr_changes).run(peers), &manager.environment.control_runtime);

@@ -52,7 +52,9 @@ pub(crate) async fn handle(
         last_check_age_ms: oldest_age.map_or(-1, milliseconds_field),
         repaired_segments: i64::try_from(replicas.repaired_segments()).unwrap_or(i64::MAX),
         offline_replicas: offline.take(ENTRIES_MAX).collect(),
-        set_aside_bytes: count_field(replicas.directories().iter().map(|it| it.truncated_bytes()).sum()),
+        set_aside_bytes: count_field(
+            replicas.directories().iter().map(|it| it.truncated_sizes().last_copy_bytes()).sum(),
+        ),
         ..DescribeDamageResponse::default()
     };
     let rebuild = context.image.founding().and_then(Founding::rebuild).filter(|_| request.topic_name.is_none());

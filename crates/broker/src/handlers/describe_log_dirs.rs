@@ -56,7 +56,7 @@ pub(crate) async fn handle(
 fn result(directory: DirectoryDescription, wanted: &RequestedPartitions, wants_room: bool) -> DescribeLogDirsResult {
     let log_dir = text(&directory.path);
     match directory.content {
-        Ok(DirectoryContent { space, replicas }) => DescribeLogDirsResult {
+        Ok(DirectoryContent { space, disposable_bytes, replicas }) => DescribeLogDirsResult {
             error_code: ErrorCode::None.code(),
             log_dir,
             topics: topics(replicas, wanted),
@@ -64,6 +64,7 @@ fn result(directory: DirectoryDescription, wanted: &RequestedPartitions, wants_r
             usable_bytes: bytes(space.usable_bytes),
             is_cordoned: directory.is_cordoned,
             reserve_bytes: if wants_room { bytes(space.reserve_bytes) } else { -1 },
+            disposable_bytes: if wants_room { bytes(disposable_bytes) } else { 0 },
         },
         Err(reason) => {
             tracing::warn!(directory = log_dir, %reason, "cannot describe an offline log directory");

@@ -63,7 +63,8 @@ pub(crate) async fn report_load(broker: Weak<BrokerState>) {
 /// How many bytes moves may add to a disk. `None` if its size is not known.
 fn room_bytes(directory: &HostedDirectory) -> Option<u64> {
     let space = directory.recent_space();
-    dohle_controller::room_bytes(space.total_bytes, space.usable_bytes, space.reserve_bytes)
+    let free_bytes = space.usable_bytes + directory.truncated_sizes().disposable_bytes();
+    dohle_controller::room_bytes(space.total_bytes, free_bytes, space.reserve_bytes)
 }
 
 fn measure(state: &BrokerState, before: &LogEnds) -> (ReportLoadRequest, LogEnds) {

@@ -41,7 +41,7 @@ pub struct BrokerChecks {
     pub last_check_age: Option<Duration>,
     /// The number of damaged segments that it has replaced since its start.
     pub repaired_segments: u64,
-    /// The size of the records that it has removed from its logs, and keeps for an operator.
+    /// The size of the records that it has removed from its logs, and keeps because they may be the last copy.
     pub set_aside_bytes: u64,
     /// By how much its clock is ahead of most others, if that is so far that it is not trusted.
     pub clock_lead: Option<Duration>,

@@ -373,8 +373,8 @@ impl Finding {
                 "The broker's log names the cause. Restart it, and the replica goes on with the files that it has."
             }
             Self::RecordsSetAside { .. } => {
-                "That is usual after a change of leaders or a repair. After an unclean election or a recovery, they may \
-                 be the last copy. The broker's log names the folders and the reason. They expire by themselves."
+                "After a crash, an unclean election or a recovery, they may be the last copy. The broker's log names the \
+                 folders and the reason. They expire by themselves."
             }
             Self::StrayTopics(_) => "`dohle recover topics` lists these partitions, and makes topics of them again.",
             Self::ClockAhead { .. } | Self::ClockBehind { .. } => {

@@ -32,6 +32,8 @@ pub struct DirectoryDescription {
 pub struct DirectoryContent {
     /// The size and free space of its file system.
     pub space: DirectorySpace,
+    /// The size of what it has set aside, and gives up for a move.
+    pub disposable_bytes: u64,
     /// Ordered by topic and partition.
     pub replicas: Vec<ReplicaDescription>,
 }
@@ -126,7 +128,11 @@ impl ReplicaManager {
             replicas.extend(future);
             replicas.sort_by(|a, b| a.topic_partition.cmp(&b.topic_partition));
         }
-        Ok(DirectoryContent { space: space?, replicas })
+        Ok(DirectoryContent {
+            space: space?,
+            disposable_bytes: directory.truncated_sizes().disposable_bytes(),
+            replicas,
+        })
     }
 
     /// Makes a path absolute.

@@ -5,6 +5,7 @@
 //! else may use the reserve: internal topics, transaction markers, metadata, checkpoints, and the files that deletions
 //! write.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -17,7 +18,6 @@ use crate::directories::hosted_directory::{Checkpoint, HostedDirectory};
 use crate::directories::spare_space;
 use crate::leading::append_completion::ProduceError;
 use crate::partition::Partition;
-use crate::removal::truncated_records::TruncatedRetention;
 use crate::replica_manager::ReplicaManager;
 
 /// The free space is read this often if nothing can use it up before.
@@ -214,11 +214,15 @@ pub(crate) async fn watch(manager: Weak<ReplicaManager>, position: usize) {
         let upkeep = Arc::clone(&directory.pools().upkeep);
         let counts_truncated = std::mem::take(&mut is_first_look);
         let look = move || {
+            if directory.truncated().take_review() {
+                manager.delete_obsolete_copies(&directory, &BTreeSet::new());
+            }
+
             let disk = &*manager.environment().disk;
             // If this fails, the next write shows whether the disk works.
             let Ok(mut space) = directory.read_space(disk) else { return SAMPLE_INTERVAL_MAX };
-            if counts_truncated || (space.missing_bytes() > 0 && directory.truncated_bytes() > 0) {
-                directory.delete_truncated(manager.environment(), TruncatedRetention::default(), space.missing_bytes());
+            if counts_truncated || directory.has_truncated_in_the_way(space) {
+                directory.delete_truncated_for_room(manager.environment(), space);
                 space = directory.read_space(disk).unwrap_or(space);
             }
             let pause = directory.on_space(space, || {

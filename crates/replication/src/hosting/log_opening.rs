@@ -9,7 +9,7 @@ use dohle_config::TopicConfig;
 use dohle_log::{LogError, OpenOptions, PartitionLog, PartitionMetadata, PartitionOrigin, is_partition_folder};
 use dohle_metadata::founding::Founding;
 use dohle_metadata::{Image, PartitionImage, TopicImage};
-use dohle_model::{DirectoryId, Offset, TopicId, TopicPartition};
+use dohle_model::{DirectoryId, Offset, TopicId, TopicName, TopicPartition};
 use dohle_seams::{Fault, OffloadExt, without_path};
 
 use crate::directories::current_directory::ChosenDirectory;
@@ -18,6 +18,7 @@ use crate::directories::hosted_directory::HostedDirectory;
 use crate::leading::record_source::{MirrorLeadership, RecordSource};
 use crate::partition::Partition;
 use crate::removal::folders::FolderRemoval;
+use crate::removal::obsolete_copies::knows_all_topics;
 use crate::replica_manager::{ReplicaManager, StartError};
 
 /// A partition to host.
@@ -66,6 +67,8 @@ pub(crate) type DirectoryChoice = (Placement, Result<Arc<HostedDirectory>, Start
 pub(crate) struct FoundFolders {
     /// Partitions that were deleted or moved away.
     pub(crate) strays: Vec<(Arc<HostedDirectory>, TopicPartition)>,
+    /// The names of the topics among them that were deleted.
+    pub(crate) deleted_topics: BTreeSet<TopicName>,
     /// Hosted partitions whose folders do not name the cluster that placed them.
     pub(crate) unsigned: Vec<(Arc<HostedDirectory>, TopicPartition, TopicId)>,
     /// Folders that another one replaces: a crash has interrupted the end of a move.
@@ -434,6 +437,9 @@ impl ReplicaManager {
                     }
                 };
                 if is_explained {
+                    if knows_all_topics(image) && metadata.is_some_and(|it| image.topic_by_id(it.topic_id).is_none()) {
+                        found.deleted_topics.insert(topic_partition.topic.clone());
+                    }
                     found.strays.push((Arc::clone(directory), topic_partition));
                 } else {
                     unexplained.push(topic_partition);

@@ -49,7 +49,7 @@ impl<'a> Remover<'a> {
     pub(super) fn finish(self) -> Option<(TruncationCause, KeptTruncation)> {
         let set_aside = self.set_aside?;
         let kept = set_aside.keeper.kept().clone();
-        self.partition.directory().truncated().add(kept.kept_bytes);
+        self.partition.directory().truncated().add(set_aside.cause, kept.kept_bytes);
         Some((set_aside.cause, kept))
     }
 
@@ -75,6 +75,9 @@ impl<'a> Remover<'a> {
             Removal::RemoteStorageDisabled => log.raise_log_start_offset(reader.first_base_offset())?,
             Removal::NewLeaderStart { start } => self.give_up_segments(log, start).map_err(halfway)?,
             Removal::Divergence { end } => {
+                if self.set_aside.is_some() && self.first_kept_offset(log)? >= reader.log_end_offset() {
+                    self.set_aside = None;
+                }
                 self.truncate(log, end)?;
                 if end < reader.local_log_start_offset() {
                     // The leader's log ends before the first segment of this one, as after the election of an empty
@@ -148,8 +151,7 @@ impl<'a> Remover<'a> {
 
     /// The first offset that a follower keeps of what it gives up. Its own retention would delete the earlier ones.
     fn first_kept_offset(&self, log: &PartitionLog) -> io::Result<Offset> {
-        let has_stale_limits = self.set_aside.as_ref().is_some_and(|it| it.cause == TruncationCause::Retention);
-        if has_stale_limits {
+        if self.partition.may_have_stale_limits() {
             Ok(self.partition.reader().log_start_offset())
         } else {
             log.retained_start(self.expiry())

@@ -149,7 +149,7 @@ impl<'a> Report<'a> {
                 %path,
                 "set aside expired records, because the rebuilt quorum may have former limits: check the topic's retention"
             ),
-            TruncationCause::Divergence => tracing::warn!(
+            TruncationCause::Divergence if matches!(self.part, Part::End) => tracing::warn!(
                 %topic_partition,
                 %reason,
                 first_offset = self.removed_offsets().start.0,
@@ -158,27 +158,17 @@ impl<'a> Report<'a> {
                 %path,
                 "set aside records that the leader does not have; after an unclean election, they may be the last copy"
             ),
-            TruncationCause::Replacement if !matches!(self.part, Part::Corrupt(_)) && self.is_unexpected() => {
-                tracing::warn!(
-                    %topic_partition,
-                    %reason,
-                    size_bytes,
-                    %path,
-                    "set aside unexpired records below the start of the new leader's log; unless they were deleted just \
-                     now, the leader has lost them, and they may be the last copy"
-                )
-            }
+            TruncationCause::Divergence => tracing::warn!(
+                %topic_partition,
+                %reason,
+                size_bytes,
+                %path,
+                "set aside unexpired records that the leader's log no longer has; unless they were deleted just now, \
+                 they may be the last copy"
+            ),
             TruncationCause::Replacement => {
                 tracing::info!(%topic_partition, %reason, size_bytes, %path, "set aside the removed records");
             }
         }
-    }
-
-    /// Whether the leader's log should not begin behind unexpired records of this one. A replica in the ISR has taken
-    /// part in every DeleteRecords, but replicas differ in what a size limit removes.
-    fn is_unexpected(&self) -> bool {
-        let role = self.partition.role.read();
-        let Some(follower) = role.follower() else { return false };
-        follower.followed.was_in_sync && follower.resync.is_none() && self.partition.config().retention_bytes < 0
     }
 }

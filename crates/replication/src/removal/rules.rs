@@ -6,6 +6,9 @@
 //! A follower also keeps a log that it gives up as a whole, and the segments below the start of a new leader's log. It
 //! cannot tell whether that leader has compacted or deleted records, or has lost them.
 //!
+//! Most of these copies are routine, and disposable. Only those that may hold committed records which the leader should
+//! have are reported to the operator, and kept for as long as the disk can.
+//!
 //! The metadata of a rebuilt quorum may have limits of retention that were raised since. So for a time, what retention
 //! removes is set aside, too. A pause of retention would instead fill the disks of all whose limits are right.
 
@@ -16,6 +19,7 @@ use dohle_log::TruncationCause;
 use dohle_model::Offset;
 
 use super::Removal;
+use crate::following::FollowerState;
 use crate::leading::record_source::RecordSource;
 use crate::partition::offsets::Offsets;
 use crate::partition::{Partition, Role};
@@ -62,7 +66,11 @@ pub(super) struct Replica {
     standing: Standing,
     /// Whether it follows, and was in the ISR when it began to.
     was_in_sync: bool,
+    /// Whether it follows, and has accepted a response of this leader.
+    is_compared_with_leader: bool,
     is_resyncing: bool,
+    /// Whether its high watermark is current. After a crash, it is that of an older checkpoint until it moves.
+    knows_committed_end: bool,
     offsets: Offsets,
     /// The end of the records that have been compacted.
     cleaned_end: Offset,
@@ -84,12 +92,19 @@ impl Replica {
         };
         let was_in_sync = role.follower().is_some_and(|follower| follower.followed.was_in_sync);
         let is_resyncing = role.follower().is_some_and(|follower| follower.resync.is_some());
+        let is_compared_with_leader = role.follower().is_some_and(FollowerState::is_compared_with_leader);
         drop(role);
+
+        let offsets = partition.offsets.current();
+        let log_directory = partition.directory().log_directory();
+        let checkpointed = log_directory.high_watermark(partition.topic_partition()).max(offsets.log_start);
         Self {
             standing,
             was_in_sync,
+            is_compared_with_leader,
             is_resyncing,
-            offsets: partition.offsets.current(),
+            knows_committed_end: log_directory.was_cleanly_shut_down() || offsets.high_watermark > checkpointed,
+            offsets,
             cleaned_end: partition.reader().cleaned_end(),
             config: partition.config(),
             was_tiered: partition.reader().was_tiered(),
@@ -100,9 +115,31 @@ impl Replica {
 
     /// The disposal of records that a follower gives up because of its leader's start.
     fn given_up(&self) -> Disposal {
-        // Stale limits may have moved the leader's start past records that only this replica has.
-        let cause = if self.has_stale_limits { TruncationCause::Retention } else { TruncationCause::Replacement };
-        Disposal::SetAside(cause)
+        // A replica in the ISR has taken part in every DeleteRecords, but replicas differ in what a size limit removes.
+        let is_unexplained = self.was_in_sync && !self.is_compared_with_leader && self.config.retention_bytes < 0;
+
+        Disposal::SetAside(if self.has_stale_limits {
+            // Stale limits may have moved the leader's start past records that only this replica has.
+            TruncationCause::Retention
+        } else if is_unexplained {
+            TruncationCause::Divergence
+        } else {
+            TruncationCause::Replacement
+        })
+    }
+
+    /// The disposal of the records from `end` on, which the leader lacks.
+    fn truncated(&self, end: Offset) -> Disposal {
+        let may_be_uncommitted = end >= self.offsets.high_watermark;
+
+        if end >= self.offsets.log_end || (may_be_uncommitted && self.was_in_sync) {
+            Disposal::Delete
+        } else if may_be_uncommitted && self.knows_committed_end && !self.has_stale_limits {
+            // Every leader that is restarted under load leaves some.
+            Disposal::SetAside(TruncationCause::Replacement)
+        } else {
+            Disposal::SetAside(TruncationCause::Divergence)
+        }
     }
 }
 
@@ -162,12 +199,7 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
         Removal::Divergence { end } => {
             still(is_follower)?;
             not_negative(end)?;
-            let removes_nothing = end >= offsets.log_end;
-            let is_known_as_uncommitted = replica.was_in_sync && end >= offsets.high_watermark;
-            if removes_nothing || is_known_as_uncommitted {
-                return Ok(Disposal::Delete);
-            }
-            Ok(Disposal::SetAside(TruncationCause::Divergence))
+            Ok(replica.truncated(end))
         }
         Removal::BehindLeader { start } => {
             still(is_follower)?;
@@ -181,13 +213,16 @@ pub(super) fn decide(removal: &Removal<'_>, replica: &Replica) -> Result<Disposa
             let has_later_records = offsets.log_end > state.offset.max(offsets.local_log_start);
             // The other replicas are lost, so those before it may have no other copy on a disk.
             let is_last_copy = *standing == Standing::Restoring && offsets.log_end > offsets.local_log_start;
-            let is_kept = has_later_records || is_last_copy;
-            Ok(if is_kept { Disposal::SetAside(TruncationCause::Replacement) } else { Disposal::Delete })
+            Ok(match (is_last_copy, has_later_records) {
+                (true, _) => Disposal::SetAside(TruncationCause::Divergence),
+                (false, true) => Disposal::SetAside(TruncationCause::Replacement),
+                (false, false) => Disposal::Delete,
+            })
         }
         Removal::BehindBackup { start } => {
             still(*standing == Standing::Restoring)?;
             not_negative(start)?;
-            Ok(Disposal::SetAside(TruncationCause::Replacement))
+            Ok(Disposal::SetAside(TruncationCause::Divergence))
         }
         Removal::Resync(ref copy) => {
             still(is_follower)?;

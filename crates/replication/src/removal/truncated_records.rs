@@ -1,8 +1,8 @@
-//! The records that the gate has set aside. They are deleted by their age, by their size, or when live records need the
-//! room.
+//! The records that the gate has set aside. They are deleted by their age, by their size, when live records need the
+//! room, or [together with the records of their topic](super::obsolete_copies).
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dohle_config::ServerConfig;
@@ -12,6 +12,7 @@ use dohle_seams::Environment;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use crate::directories::disk_reserve::DirectorySpace;
 use crate::directories::hosted_directory::HostedDirectory;
 use crate::partition::Partition;
 
@@ -37,10 +38,49 @@ impl TruncatedRetention {
     }
 }
 
+/// The size of the truncated records in a log directory, by why they were set aside.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TruncatedSizes {
+    replacement_bytes: u64,
+    retention_bytes: u64,
+    divergence_bytes: u64,
+}
+
+impl TruncatedSizes {
+    fn of(&mut self, cause: TruncationCause) -> &mut u64 {
+        match cause {
+            TruncationCause::Replacement => &mut self.replacement_bytes,
+            TruncationCause::Retention => &mut self.retention_bytes,
+            TruncationCause::Divergence => &mut self.divergence_bytes,
+        }
+    }
+
+    /// The size of all of them, in bytes.
+    #[must_use]
+    pub fn total_bytes(self) -> u64 {
+        self.disposable_bytes() + self.divergence_bytes
+    }
+
+    /// The bytes that the disk gives up long before producers are refused, and that moves may therefore take.
+    #[must_use]
+    pub fn disposable_bytes(self) -> u64 {
+        self.replacement_bytes + self.retention_bytes
+    }
+
+    /// The bytes that may be the last copy of committed records, and that an operator should look at.
+    #[must_use]
+    pub fn last_copy_bytes(self) -> u64 {
+        self.retention_bytes + self.divergence_bytes
+    }
+}
+
 /// The truncated records in one log directory.
 #[derive(Debug, Default)]
 pub(crate) struct TruncatedRecords {
-    size_bytes: AtomicU64,
+    /// Changed only under the lock `changing`.
+    sizes: Mutex<TruncatedSizes>,
+    /// Whether a follower has caught up since the folders were compared with their topics.
+    is_review_due: AtomicBool,
     /// Held while a folder is written or deleted, only by threads that may block.
     changing: Mutex<()>,
     /// The first leader epoch of a rebuilt quorum, and since when this process knows it.
@@ -54,8 +94,25 @@ impl TruncatedRecords {
     }
 
     /// Counts records that were set aside. The caller holds the lock.
-    pub(super) fn add(&self, size_bytes: u64) {
-        self.size_bytes.fetch_add(size_bytes, Ordering::Relaxed);
+    pub(super) fn add(&self, cause: TruncationCause, size_bytes: u64) {
+        *self.sizes.lock().of(cause) += size_bytes;
+    }
+
+    /// Notes that a follower has caught up. The size of its log now shows whether retention has moved the leader's
+    /// start.
+    pub(crate) fn request_review(&self) {
+        self.is_review_due.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a review was requested since the last call, and has something to look at.
+    pub(crate) fn take_review(&self) -> bool {
+        self.is_review_due.swap(false, Ordering::Relaxed) && self.sizes.lock().replacement_bytes > 0
+    }
+
+    /// The first leader epoch of a rebuilt quorum, while its limits are distrusted.
+    pub(super) fn recent_rebuild(&self) -> Option<LeaderEpoch> {
+        let (first_epoch, since) = (*self.rebuild.lock())?;
+        (since.elapsed() < STALE_LIMITS_TIME).then_some(first_epoch)
     }
 
     /// Notes that the quorum was rebuilt, and that all earlier records have epochs below `first_epoch`.
@@ -70,18 +127,20 @@ impl TruncatedRecords {
 impl Partition {
     /// Whether this log has records from before a rebuild, and the operator may not have checked its limits yet.
     pub fn may_have_stale_limits(&self) -> bool {
-        let Some((first_epoch, since)) = *self.directory().truncated().rebuild.lock() else { return false };
+        let Some(first_epoch) = self.directory().truncated().recent_rebuild() else { return false };
         let oldest_epoch = self.reader().leader_epoch_at(self.reader().log_start_offset());
-        let has_earlier_records = oldest_epoch.is_none_or(|epoch| epoch < first_epoch);
-        has_earlier_records && since.elapsed() < STALE_LIMITS_TIME
+        oldest_epoch.is_none_or(|epoch| epoch < first_epoch)
     }
 }
 
 /// Why records that were set aside are deleted.
-#[derive(Clone, Copy, Debug)]
-enum Expiry {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
     Age,
     Size,
+    TopicAge,
+    TopicSize,
+    DeletedTopic,
     LiveRecords,
     Resync,
 }
@@ -91,83 +150,121 @@ impl Expiry {
         match self {
             Self::Age => "log.truncated.retention.ms",
             Self::Size => "log.truncated.retention.bytes",
+            Self::TopicAge => "the topic's retention.ms",
+            Self::TopicSize => "the topic's retention.bytes",
+            Self::DeletedTopic => "the topic was deleted",
             Self::LiveRecords => "live records need the room",
             Self::Resync => "the new copy of a partition needs the room",
         }
     }
 }
 
+/// The bytes that have to be freed before records with this cause may stay on a disk.
+fn missing_bytes(space: DirectorySpace, cause: TruncationCause) -> u64 {
+    let below_share = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
+    match cause {
+        TruncationCause::Replacement | TruncationCause::Retention => space.missing_bytes().max(below_share),
+        TruncationCause::Divergence => space.missing_bytes(),
+    }
+}
+
 impl HostedDirectory {
     /// The size of the truncated records that are kept here.
     #[must_use]
+    pub fn truncated_sizes(&self) -> TruncatedSizes {
+        *self.truncated().sizes.lock()
+    }
+
+    /// The size of all truncated records that are kept here, in bytes.
+    #[must_use]
     pub fn truncated_bytes(&self) -> u64 {
-        self.truncated().size_bytes.load(Ordering::Relaxed)
+        self.truncated_sizes().total_bytes()
+    }
+
+    /// Whether truncated records take room that the disk needs.
+    pub(crate) fn has_truncated_in_the_way(&self, space: DirectorySpace) -> bool {
+        let sizes = self.truncated_sizes();
+        (sizes.disposable_bytes() > 0 && missing_bytes(space, TruncationCause::Replacement) > 0)
+            || (sizes.divergence_bytes > 0 && missing_bytes(space, TruncationCause::Divergence) > 0)
     }
 
     /// Deletes the oldest replaced logs until `missing_bytes` are free, and no other truncated records. Blocks.
-    pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) -> io::Result<()> {
-        let _changing = self.truncated().lock();
-        let mut freed_bytes = 0;
-        for folder in self.log_directory().truncated_folders()? {
-            if folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes {
-                self.delete_folder(environment, &folder, Expiry::Resync)?;
-                freed_bytes += folder.size_bytes;
+    pub(crate) fn delete_replaced(&self, environment: &Environment, missing_bytes: u64) {
+        self.delete_truncated_where(environment, |folder, freed_bytes| {
+            (folder.cause == TruncationCause::Replacement && freed_bytes < missing_bytes).then_some(Expiry::Resync)
+        });
+    }
+
+    /// Deletes the oldest truncated records until the rest leaves the room that a disk with this `space` needs.
+    /// Replaced logs go first, and then the records that had expired. Blocks.
+    pub(crate) fn delete_truncated_for_room(&self, environment: &Environment, space: DirectorySpace) {
+        self.delete_truncated_where(environment, |folder, freed_bytes| {
+            (freed_bytes < missing_bytes(space, folder.cause)).then_some(Expiry::LiveRecords)
+        });
+    }
+
+    /// Deletes truncated records in the same order, until the rest is within `retention`. Without a time, none is too
+    /// old. Blocks.
+    pub(crate) fn delete_truncated(
+        &self,
+        environment: &Environment,
+        retention: TruncatedRetention,
+        now_ms: Option<i64>,
+    ) {
+        self.delete_truncated_where(environment, |folder, _| {
+            let age_ms = now_ms.map(|now_ms| u64::try_from(now_ms - folder.truncated_at_ms).unwrap_or(0));
+
+            if age_ms.zip(retention.time_ms).is_some_and(|(age_ms, limit)| age_ms >= limit) {
+                Some(Expiry::Age)
+            } else if retention.size_bytes.is_some_and(|limit| self.truncated_bytes() > limit) {
+                Some(Expiry::Size)
+            } else {
+                None
             }
+        });
+    }
+
+    /// Counts the folders anew, because an operator may have removed some, and deletes those for which `judge` has a
+    /// reason. It also gets the bytes that have been freed so far. Blocks.
+    pub(super) fn delete_truncated_where(
+        &self,
+        environment: &Environment,
+        judge: impl Fn(&TruncatedFolder, u64) -> Option<Expiry>,
+    ) {
+        let _changing = self.truncated().lock();
+        let delete = || {
+            let folders = self.log_directory().truncated_folders()?;
+            let mut found = TruncatedSizes::default();
+            for folder in &folders {
+                *found.of(folder.cause) += folder.segments.size_bytes;
+            }
+            *self.truncated().sizes.lock() = found;
+
+            for folder in &folders {
+                if let Some(expiry) = judge(folder, found.total_bytes() - self.truncated_bytes()) {
+                    self.delete_folder(environment, folder, expiry)?;
+                }
+            }
+            io::Result::Ok(())
+        };
+
+        if let Err(error) = delete() {
+            tracing::warn!(directory = %self.path().display(), %error, "cannot delete truncated records");
         }
-        Ok(())
     }
 
     fn delete_folder(&self, environment: &Environment, folder: &TruncatedFolder, expiry: Expiry) -> io::Result<()> {
         environment.disk.remove_directory_all(&folder.path)?;
+        let size_bytes = folder.segments.size_bytes;
+        *self.truncated().sizes.lock().of(folder.cause) -= size_bytes;
+
         let path = folder.path.display();
-        let size_bytes = folder.size_bytes;
         let reason = expiry.explanation();
-        // Only threads with the lock change the size.
-        self.truncated().size_bytes.store(self.truncated_bytes().saturating_sub(size_bytes), Ordering::Relaxed);
         if folder.cause == TruncationCause::Replacement {
             tracing::info!(%path, size_bytes, reason, "deleted a replaced log that was set aside");
         } else {
             tracing::warn!(%path, size_bytes, reason, "deleted truncated records that were set aside");
         }
         Ok(())
-    }
-
-    /// Deletes the oldest truncated records until the rest is within `retention`, and `missing_bytes` are free.
-    /// Replaced logs go first, and then the records that had expired. Blocks.
-    pub(crate) fn delete_truncated(
-        &self,
-        environment: &Environment,
-        retention: TruncatedRetention,
-        missing_bytes: u64,
-    ) {
-        let _changing = self.truncated().lock();
-        let delete = || {
-            let folders = self.log_directory().truncated_folders()?;
-            let found_bytes: u64 = folders.iter().map(|folder| folder.size_bytes).sum();
-            self.truncated().size_bytes.store(found_bytes, Ordering::Relaxed);
-            let space = environment.disk.space(self.path())?;
-            let expired_excess = (space.total_bytes / FREE_BESIDE_EXPIRED).saturating_sub(space.usable_bytes);
-            for folder in folders {
-                let missing_bytes = match folder.cause {
-                    TruncationCause::Replacement | TruncationCause::Retention => missing_bytes.max(expired_excess),
-                    TruncationCause::Divergence => missing_bytes,
-                };
-                let age_ms = u64::try_from(environment.clock.now_ms() - folder.truncated_at_ms).unwrap_or(0);
-                let expiry = if retention.time_ms.is_some_and(|limit| age_ms >= limit) {
-                    Expiry::Age
-                } else if retention.size_bytes.is_some_and(|limit| self.truncated_bytes() > limit) {
-                    Expiry::Size
-                } else if found_bytes - self.truncated_bytes() < missing_bytes {
-                    Expiry::LiveRecords
-                } else {
-                    continue;
-                };
-                self.delete_folder(environment, &folder, expiry)?;
-            }
-            io::Result::Ok(())
-        };
-        if let Err(error) = delete() {
-            tracing::warn!(directory = %self.path().display(), %error, "cannot delete truncated records");
-        }
     }
 }

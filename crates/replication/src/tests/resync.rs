@@ -172,7 +172,7 @@ impl Pair {
     fn set_aside(&self) -> Vec<(TruncationCause, usize)> {
         let Fixture { disk, directory, .. } = &self.follower;
         let folders = directory.log_directory().truncated_folders().unwrap();
-        assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.size_bytes).sum::<u64>());
+        assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.segments.size_bytes).sum::<u64>());
         let first_segment = |folder: &Path| disk.read_to_end(&folder.join(format!("{:020}.log", 0))).unwrap();
         folders.iter().map(|folder| (folder.cause, batch_headers(&first_segment(&folder.path)).count())).collect()
     }

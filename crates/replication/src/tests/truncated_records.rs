@@ -7,15 +7,17 @@ use bytes::Bytes;
 use dohle_config::TopicConfig;
 use dohle_log::TruncationCause;
 use dohle_metadata::founding::{Founding, FoundingKind, Rebuild};
-use dohle_model::{LeaderEpoch, Offset, Uuid};
+use dohle_model::{BrokerId, LeaderEpoch, Offset, Uuid};
 use dohle_seams::Disk;
-use tokio::time::{Instant, advance};
+use tokio::time::{Instant, advance, sleep};
 
 use super::leadership::follow;
-use super::manager::{FOLDERS, Metadata, new_world, start, topic};
-use super::{Fixture, append, end, fixture, lead};
-use crate::following::{FetchedRecords, LeaderBounds};
+use super::manager::{FOLDERS, Metadata, folders_in, new_world, remove, start, topic};
+use super::{Fixture, append, end, fetched, fixture, lead};
+use crate::directories::disk_reserve::DirectorySpace;
+use crate::following::{FetchedRecords, FollowedLeader, LeaderBounds};
 use crate::leading::append_queue::RequiredAcks;
+use crate::partition::Partition;
 use crate::removal::truncated_records::TruncatedRetention;
 
 /// A log of ten records, of which a segment has three. They are long past their retention.
@@ -27,6 +29,21 @@ async fn ten_records() -> Fixture {
     fixture
 }
 
+/// The same records in a topic that keeps them.
+async fn ten_lasting_records() -> Fixture {
+    let fixture = ten_records().await;
+    let config = TopicConfig { retention_ms: -1, ..TopicConfig::clone(&fixture.partition.config()) };
+    fixture.partition.set_config(Arc::new(config));
+    fixture
+}
+
+/// Applies the limits, and frees the room that a disk lacks.
+fn delete(Fixture { directory, environment, .. }: &Fixture, retention: TruncatedRetention, missing_bytes: u64) {
+    directory.delete_truncated(environment, retention, Some(environment.clock.now_ms()));
+    let space = DirectorySpace { total_bytes: 0, usable_bytes: 3 - missing_bytes, reserve_bytes: 2 };
+    directory.delete_truncated_for_room(environment, space);
+}
+
 fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
     follow(partition, 1);
     partition.truncate_as_follower(LeaderEpoch(1), || Offset(offset)).unwrap();
@@ -36,7 +53,7 @@ fn truncate(Fixture { partition, .. }: &Fixture, offset: i64) {
 /// The numbers of the records in each folder, in the order in which these give way.
 fn kept(Fixture { disk, directory, .. }: &Fixture) -> Vec<Vec<u8>> {
     let folders = directory.log_directory().truncated_folders().unwrap();
-    assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.size_bytes).sum::<u64>());
+    assert_eq!(directory.truncated_bytes(), folders.iter().map(|folder| folder.segments.size_bytes).sum::<u64>());
     let numbers = folders.into_iter().map(|folder| {
         let files = disk.list(&folder.path).unwrap().into_iter();
         let bytes: Vec<u8> = files.flat_map(|file| disk.read_to_end(&folder.path.join(file.name)).unwrap()).collect();
@@ -61,7 +78,7 @@ async fn follower_that_has_deleted_the_first_diverging_records_copies_the_whole_
 
 #[tokio::test(start_paused = true)]
 async fn truncated_records_survive_a_power_failure() {
-    let fixture = ten_records().await;
+    let fixture = ten_lasting_records().await;
     truncate(&fixture, 4);
     fixture.disk.power_loss();
     assert_eq!(kept(&fixture), [[4, 5, 6, 7, 8, 9]]);
@@ -69,14 +86,14 @@ async fn truncated_records_survive_a_power_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn oldest_records_give_way_to_each_limit() {
-    let fixture = ten_records().await;
+    let fixture = ten_lasting_records().await;
     for offset in [9, 8, 7, 6] {
         truncate(&fixture, offset);
         advance(Duration::from_secs(1)).await;
     }
     let delete = |time_ms, size_bytes, missing_bytes| {
         let retention = TruncatedRetention { time_ms, size_bytes };
-        fixture.directory.delete_truncated(&fixture.environment, retention, missing_bytes);
+        delete(&fixture, retention, missing_bytes);
         kept(&fixture).concat()
     };
     assert_eq!(delete(None, None, 0), [9, 8, 7, 6]);
@@ -87,7 +104,7 @@ async fn oldest_records_give_way_to_each_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn full_disk_does_not_keep_a_replica_from_truncating() {
-    let fixture = ten_records().await;
+    let fixture = ten_lasting_records().await;
     fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes()));
     truncate(&fixture, 4);
     assert!(!kept(&fixture).concat().contains(&4), "a copy would have needed room");
@@ -118,7 +135,7 @@ async fn expired_records_give_way_before_those_that_a_leader_lacks() {
         lead(&fixture.partition, &[1], &[1], 2);
         fixture.partition.apply_retention();
         let retention = TruncatedRetention { time_ms, size_bytes: None };
-        fixture.directory.delete_truncated(&fixture.environment, retention, missing_bytes);
+        delete(&fixture, retention, missing_bytes);
         assert_eq!(kept(&fixture), [left.collect::<Vec<u8>>()]);
     }
 }
@@ -132,7 +149,8 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
     fixture.partition.apply_retention();
     for (capacity_percent, first) in [(120, 0), (105, 3), (105, 3)] {
         fixture.disk.set_capacity_bytes(Some(fixture.disk.used_bytes() * capacity_percent / 100));
-        fixture.directory.delete_truncated(&fixture.environment, TruncatedRetention::default(), 0);
+        let space = DirectorySpace { reserve_bytes: 0, ..fixture.directory.read_space(&*fixture.disk).unwrap() };
+        fixture.directory.delete_truncated_for_room(&fixture.environment, space);
         assert_eq!(kept(&fixture).concat(), Vec::from_iter(first..10));
     }
 }
@@ -141,8 +159,8 @@ async fn only_expired_records_leave_a_tenth_of_the_disk_free() {
 async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_it_has_expired() {
     let cases = [
         (1, 1000, 20, 3..10, TruncationCause::Retention),
-        (0, -1, 20, 3..10, TruncationCause::Replacement),
-        (0, -1, 7, 3..6, TruncationCause::Replacement),
+        (0, -1, 20, 3..10, TruncationCause::Divergence),
+        (0, -1, 7, 3..6, TruncationCause::Divergence),
         (0, 1000, 20, 0..0, TruncationCause::Replacement),
         (0, 1000, 7, 0..0, TruncationCause::Replacement),
     ];
@@ -177,9 +195,9 @@ async fn follower_sets_aside_what_lies_before_the_start_of_a_new_leader_unless_i
 
 #[tokio::test(start_paused = true)]
 async fn records_that_a_leader_lacks_do_not_give_way_to_a_new_copy() {
-    let fixture = ten_records().await;
+    let fixture = ten_lasting_records().await;
     truncate(&fixture, 4);
-    fixture.directory.delete_replaced(&fixture.environment, u64::MAX).unwrap();
+    fixture.directory.delete_replaced(&fixture.environment, u64::MAX);
     assert_eq!(kept(&fixture), [[4, 5, 6, 7, 8, 9]]);
 }
 
@@ -199,5 +217,96 @@ async fn broker_learns_of_a_rebuild_at_its_start_or_later() {
         append(&partition, "expired", RequiredAcks::Leader).await.unwrap();
         partition.apply_retention();
         assert!(partition.directory().truncated_bytes() > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_records_that_a_leader_lacks_are_not_set_aside() {
+    let fixture = ten_records().await;
+    truncate(&fixture, 4);
+    assert_eq!(kept(&fixture), [[0; 0]; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn truncated_records_may_be_the_last_copy_unless_they_are_known_as_uncommitted() {
+    // The high watermark, where the log is truncated, and whether that concerns an operator. A high watermark that has
+    // not moved since a start after a crash says nothing.
+    for (committed, offset, is_last_copy) in [(2, 2, false), (2, 1, true), (0, 2, true)] {
+        let fixture = fixture(TopicConfig { retention_ms: -1, ..TopicConfig::default() });
+        lead(&fixture.partition, &[1, 2], &[1, 2], 0);
+        for value in ["a", "b", "c"] {
+            append(&fixture.partition, value, RequiredAcks::Leader).await.unwrap();
+        }
+        fetched(&fixture.partition, 2, committed, None);
+
+        let leader_epoch = LeaderEpoch(1);
+        let followed = FollowedLeader { leader: BrokerId(2), leader_epoch, retains_deletes: true, was_in_sync: false };
+        fixture.partition.follow(followed);
+        fixture.partition.truncate_as_follower(leader_epoch, || Offset(offset)).unwrap();
+
+        let sizes = fixture.directory.truncated_sizes();
+        assert_eq!(sizes.last_copy_bytes() > 0, is_last_copy, "{committed} committed, truncated to {offset}");
+        assert_eq!(sizes.disposable_bytes() > 0, !is_last_copy, "{committed} committed, truncated to {offset}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_before_the_start_of_a_new_leader_may_be_the_last_copy_if_the_replica_was_in_sync() {
+    for was_in_sync in [true, false] {
+        let Fixture { partition, directory, .. } = &ten_lasting_records().await;
+        let leader_epoch = LeaderEpoch(1);
+        partition.follow(FollowedLeader { leader: BrokerId(2), leader_epoch, retains_deletes: true, was_in_sync });
+
+        partition.restart_as_follower(leader_epoch, Offset(10)).unwrap();
+
+        let sizes = directory.truncated_sizes();
+        assert_eq!((sizes.last_copy_bytes() > 0, sizes.disposable_bytes() > 0), (was_in_sync, !was_in_sync));
+    }
+}
+
+async fn set_a_record_aside(partition: &Partition) {
+    partition.set_config(Arc::new(TopicConfig { retention_ms: -1, ..TopicConfig::default() }));
+    append(partition, "diverged", RequiredAcks::Leader).await.unwrap();
+    follow(partition, 1);
+    partition.truncate_as_follower(LeaderEpoch(1), || Offset(0)).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn truncated_records_go_with_their_topic_but_stray_folders_stay() {
+    let rebuild = Rebuild { origin: Uuid::ZERO, offset: 1, leader_epoch: LeaderEpoch(9) };
+    let rebuilt = Founding { id: Uuid([1; 16]), kind: FoundingKind::Rebuilt(rebuild) }.to_record();
+    let recreated = [vec![remove(1)], topic("gone", 3, 1)].concat();
+    // Whether the broker sees the change, the change, and the number of folders of the old topic that stay.
+    let cases = [
+        (true, vec![remove(1)], 0),
+        (true, recreated.clone(), 0),
+        (false, vec![remove(1)], 1),
+        (false, recreated, 1),
+        (false, vec![remove(1), rebuilt], 2),
+    ];
+    for (is_running, records, left) in cases {
+        let (disk, environment) = new_world(&["/a"]);
+        let mut metadata = Metadata::default();
+        let created = metadata.change(&[topic("gone", 1, 1), topic("kept", 2, 1)].concat());
+        let mut manager = start(&environment, &["/a"], &created.to).await;
+        for partition in manager.partitions() {
+            set_a_record_aside(&partition).await;
+        }
+
+        let delta = metadata.change(&records);
+        if is_running {
+            manager.apply(&delta, || {}).await;
+        } else {
+            manager.shutdown(1).await;
+            drop(manager);
+            manager = start(&environment, &["/a"], &delta.to).await;
+        }
+        // Past the first check of the retention.
+        sleep(Duration::from_secs(60)).await;
+
+        let is_stray_of = |name: &str, folder: &String| folder.starts_with(name) && folder.ends_with("-stray");
+        let count = |name| folders_in(&disk, "/a").iter().filter(|folder| is_stray_of(name, folder)).count();
+        assert_eq!((count("gone"), count("kept")), (left, 1), "{records:?}, seen: {is_running}");
+        drop(manager);
     }
 }

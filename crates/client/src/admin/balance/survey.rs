@@ -251,7 +251,9 @@ impl Survey {
 
 fn disk(directory: &DescribeLogDirsResult) -> Disk {
     let space = u64::try_from(directory.total_bytes).ok().zip(u64::try_from(directory.usable_bytes).ok());
-    let room_bytes = space.and_then(|(total, usable)| room_bytes(total, usable, reserve_bytes_of(directory)));
+    let disposable = u64::try_from(directory.disposable_bytes).unwrap_or(0);
+    let room_bytes =
+        space.and_then(|(total, usable)| room_bytes(total, usable + disposable, reserve_bytes_of(directory)));
     Disk { is_cordoned: directory.is_cordoned, room_bytes }
 }
 
