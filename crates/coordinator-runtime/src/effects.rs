@@ -31,8 +31,10 @@ pub struct Effects<C: Coordinator> {
     pub may_be_split: bool,
     /// Whether the records get batches of their own, which are applied before the next input is decided.
     pub is_applied_first: bool,
-    /// Whether the records must be on the leader's disk before the replies are sent.
+    /// Whether all replicas flush the records.
     pub needs_flush: bool,
+    /// Whether the replies and completions also wait for the flushes that have been asked for so far.
+    pub awaits_flush: bool,
     /// The producer in whose transaction the records are written, if any.
     pub transaction: Option<TransactionalProducer>,
     /// The offset before which the log's records are deleted, once everything that the log then contains is committed.
@@ -63,6 +65,7 @@ impl<C: Coordinator> Default for Effects<C> {
             may_be_split: false,
             is_applied_first: false,
             needs_flush: false,
+            awaits_flush: false,
             transaction: None,
             redundant_before: None,
             memory: Allowance::default(),
@@ -87,10 +90,16 @@ impl<C: Coordinator> Effects<C> {
         self.is_applied_first = true;
     }
 
-    /// Has all replicas flush the decision's records, whatever the topic's settings. All later replies of the shard
-    /// wait for their disks, so this is only for rare records that a power cut must not take.
+    /// Has all replicas flush the decision's records, whatever the topic's settings. It is for rare records that a
+    /// power cut must not take. Only this decision's replies and completions wait for the disks.
     pub fn flush(&mut self) {
         self.needs_flush = true;
+        self.await_flush();
+    }
+
+    /// Lets the decision's replies and completions wait for the flushes of earlier decisions, on which they depend.
+    pub fn await_flush(&mut self) {
+        self.awaits_flush = true;
     }
 
     /// Writes the decision's records as a part of a producer's transaction. They take effect when it commits.

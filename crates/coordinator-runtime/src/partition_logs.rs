@@ -85,9 +85,17 @@ pub trait PartitionLogs: Send + Sync + 'static {
     /// If leadership is lost. The runtime applies its own timeout.
     fn committed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>>;
 
-    /// Keeps the next batch from being committed until the in-sync replicas have it on disk. By default, a log has no
-    /// disk.
+    /// Has all replicas flush the next batch. It is committed without waiting for that. By default, a log has no disk.
     fn flush_next_append(&self, _led: LedPartition) {}
+
+    /// Like [`Self::committed`], and also waits until the in-sync replicas have flushed the batches below `end_offset`
+    /// for which [`Self::flush_next_append`] was called.
+    ///
+    /// # Errors
+    /// Those of [`Self::committed`].
+    fn flushed(&self, led: LedPartition, end_offset: i64) -> BoxFuture<'_, Result<(), LogAccessError>> {
+        self.committed(led, end_offset)
+    }
 
     /// Returns the epoch since which this broker has led the partition without interruption, or `None` if it does not
     /// lead, or if this is unknown.

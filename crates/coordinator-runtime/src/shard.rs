@@ -11,6 +11,7 @@ use dohle_protocol::record_batch::{BatchBuilder, BatchHeader};
 use dohle_protocol::transactions::{TransactionCheck, TransactionMarker};
 use dohle_seams::{Backoff, WallClock};
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -104,7 +105,7 @@ enum DeferredEvent<C: Coordinator> {
     Deletion(i64),
 }
 
-/// A turn that is waiting for the high watermark.
+/// A turn that is waiting for the high watermark, or for a flush.
 struct UncommittedTurn<C: Coordinator> {
     end_offset: i64,
     deadline: Instant,
@@ -116,6 +117,7 @@ struct Turn<C: Coordinator> {
     batch: BatchBuilder,
     records: Vec<C::Record>,
     waiting: Vec<DeferredEvent<C>>,
+    waiting_for_flush: Vec<DeferredEvent<C>>,
     transaction: Option<TransactionalProducer>,
     needs_flush: bool,
 }
@@ -126,7 +128,14 @@ impl<C: Coordinator> Turn<C> {
         if let Some(producer) = transaction {
             batch = batch.producer(producer.producer_id, producer.producer_epoch, BASE_SEQUENCE).transactional();
         }
-        Self { batch, records: Vec::new(), waiting: Vec::new(), transaction, needs_flush: false }
+        Self {
+            batch,
+            records: Vec::new(),
+            waiting: Vec::new(),
+            waiting_for_flush: Vec::new(),
+            transaction,
+            needs_flush: false,
+        }
     }
 }
 
@@ -139,6 +148,8 @@ struct Shard<C: Coordinator> {
     is_outdated: bool,
     timers: Timers<C::Timer>,
     committing: VecDeque<UncommittedTurn<C>>,
+    /// Apart from the others, so that a slow disk holds up only the decisions that need it.
+    flushing: VecDeque<UncommittedTurn<C>>,
     completed: VecDeque<(C::Completion, Result<(), CoordinatorError>)>,
     turn: Turn<C>,
     effects: Effects<C>,
@@ -153,6 +164,8 @@ struct Shard<C: Coordinator> {
 enum Wakeup {
     Stop,
     Committed(Result<(), LogAccessError>),
+    /// With the offset that was waited for.
+    Flushed(Result<i64, LogAccessError>),
     Time,
     Events(usize),
 }
@@ -234,6 +247,7 @@ impl<C: Coordinator> Shard<C> {
             is_outdated: false,
             timers: Timers::default(),
             committing: VecDeque::new(),
+            flushing: VecDeque::new(),
             completed: VecDeque::new(),
             turn: Turn::new(options.logs.codec(), None),
             effects: Effects::default(),
@@ -252,12 +266,18 @@ impl<C: Coordinator> Shard<C> {
         let limit = self.options.inputs_per_turn_max;
         let mut inbox = Vec::new();
         let mut watermark: Option<BoxFuture<'_, Result<(), LogAccessError>>> = None;
+        let mut flush: Option<BoxFuture<'_, Result<i64, LogAccessError>>> = None;
         let sleep = tokio::time::sleep_until(Instant::now());
         tokio::pin!(sleep);
         while !self.is_outdated {
             match (self.committing.front(), &watermark) {
                 (Some(front), None) => watermark = Some(logs.committed(led, front.end_offset)),
                 (None, Some(_)) => watermark = None,
+                _ => {}
+            }
+            match (self.flushing.front().map(|front| front.end_offset), &flush) {
+                (Some(end), None) => flush = Some(logs.flushed(led, end).map_ok(move |()| end).boxed()),
+                (None, Some(_)) => flush = None,
                 _ => {}
             }
             let next_time = self.next_time();
@@ -271,6 +291,9 @@ impl<C: Coordinator> Shard<C> {
                 _ = &mut *stop => Wakeup::Stop,
                 result = async { watermark.as_mut().expect("checked by the condition").await }, if watermark.is_some() => {
                     Wakeup::Committed(result)
+                }
+                result = async { flush.as_mut().expect("checked by the condition").await }, if flush.is_some() => {
+                    Wakeup::Flushed(result)
                 }
                 () = &mut sleep, if next_time.is_some() => Wakeup::Time,
                 count = mailbox.recv_many(&mut inbox, limit) => Wakeup::Events(count),
@@ -303,6 +326,13 @@ impl<C: Coordinator> Shard<C> {
                     tracing::debug!(partition, %error, "failed to wait for the high watermark");
                     self.fail_committing(error.into());
                 }
+                Wakeup::Flushed(result) => {
+                    flush = None;
+                    match result {
+                        Ok(end_offset) => self.release_flushed(end_offset),
+                        Err(error) => self.fail_committing(error.into()),
+                    }
+                }
             }
             self.finish_turn().await;
         }
@@ -321,7 +351,8 @@ impl<C: Coordinator> Shard<C> {
 
     /// When the next timer or deadline is due.
     fn next_time(&self) -> Option<Instant> {
-        let deadline = self.committing.front().map(|front| front.deadline);
+        let deadline =
+            self.committing.front().into_iter().chain(self.flushing.front()).map(|front| front.deadline).min();
         [self.timers.next(), deadline, self.meter.as_ref().and_then(Meter::due_at)].into_iter().flatten().min()
     }
 
@@ -448,6 +479,7 @@ impl<C: Coordinator> Shard<C> {
         let mut records = std::mem::take(&mut self.effects.records);
         let may_be_split = std::mem::take(&mut self.effects.may_be_split);
         let needs_flush = std::mem::take(&mut self.effects.needs_flush);
+        let awaits_flush = std::mem::take(&mut self.effects.awaits_flush);
         let transaction = self.effects.transaction.take().filter(|_| !records.is_empty());
         // A batch has only one producer.
         let has_own_batch = std::mem::take(&mut self.effects.is_applied_first) || transaction.is_some();
@@ -468,7 +500,8 @@ impl<C: Coordinator> Shard<C> {
             self.fail(deferred, error);
             return;
         }
-        self.turn.waiting.append(&mut self.deferred);
+        let waiting = if awaits_flush { &mut self.turn.waiting_for_flush } else { &mut self.turn.waiting };
+        waiting.append(&mut self.deferred);
         self.turn.needs_flush |= needs_flush;
         if alone || has_own_batch {
             // A failure is reported to the waiting callers.
@@ -527,7 +560,8 @@ impl<C: Coordinator> Shard<C> {
     /// append fails, the waiting callers receive the error.
     async fn append_turn(&mut self) -> Result<(), CoordinatorError> {
         self.send_immediate();
-        if self.turn.records.is_empty() && self.turn.waiting.is_empty() && self.turn.transaction.is_none() {
+        let has_waiting = !self.turn.waiting.is_empty() || !self.turn.waiting_for_flush.is_empty();
+        if self.turn.records.is_empty() && !has_waiting && self.turn.transaction.is_none() {
             return Ok(());
         }
         let next = Turn::new(self.options.logs.codec(), None);
@@ -549,12 +583,21 @@ impl<C: Coordinator> Shard<C> {
                     tracing::warn!(partition = self.options.led.partition, %error, "failed to append coordinator records");
                     let error = CoordinatorError::from(error);
                     self.fail(turn.waiting, error);
+                    self.fail(turn.waiting_for_flush, error);
                     return Err(error);
                 }
             }
         }
+        if !turn.waiting_for_flush.is_empty() {
+            self.flushing.push_back(self.uncommitted(turn.waiting_for_flush));
+        }
         self.wait_for_commit(turn.waiting);
         Ok(())
+    }
+
+    /// Work that waits for everything that is in the log now.
+    fn uncommitted(&self, waiting: Vec<DeferredEvent<C>>) -> UncommittedTurn<C> {
+        UncommittedTurn { end_offset: self.end_offset, deadline: Instant::now() + self.options.commit_timeout, waiting }
     }
 
     /// Releases `waiting` once everything in the log is committed.
@@ -564,11 +607,7 @@ impl<C: Coordinator> Shard<C> {
         }
         match self.committing.back_mut() {
             Some(back) if back.end_offset == self.end_offset => back.waiting.extend(waiting),
-            _ => self.committing.push_back(UncommittedTurn {
-                end_offset: self.end_offset,
-                deadline: Instant::now() + self.options.commit_timeout,
-                waiting,
-            }),
+            _ => self.committing.push_back(self.uncommitted(waiting)),
         }
         self.release();
     }
@@ -596,12 +635,23 @@ impl<C: Coordinator> Shard<C> {
         }
         let Some(high_watermark) = self.options.logs.high_watermark(self.options.led) else { return };
         while let Some(front) = self.committing.pop_front_if(|front| front.end_offset <= high_watermark) {
-            for waiting in front.waiting {
-                match waiting {
-                    DeferredEvent::Reply(reply) => reply.send(Ok(())),
-                    DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
-                    DeferredEvent::Deletion(offset) => self.options.logs.delete_records(self.options.led, offset),
-                }
+            self.succeed(front.waiting);
+        }
+    }
+
+    /// Releases what has waited for the flushes up to `end_offset`.
+    fn release_flushed(&mut self, end_offset: i64) {
+        while let Some(front) = self.flushing.pop_front_if(|front| front.end_offset <= end_offset) {
+            self.succeed(front.waiting);
+        }
+    }
+
+    fn succeed(&mut self, waiting: Vec<DeferredEvent<C>>) {
+        for waiting in waiting {
+            match waiting {
+                DeferredEvent::Reply(reply) => reply.send(Ok(())),
+                DeferredEvent::Completion(completion) => self.completed.push_back((completion, Ok(()))),
+                DeferredEvent::Deletion(offset) => self.options.logs.delete_records(self.options.led, offset),
             }
         }
     }
@@ -617,7 +667,7 @@ impl<C: Coordinator> Shard<C> {
     }
 
     fn fail_committing(&mut self, error: CoordinatorError) {
-        while let Some(front) = self.committing.pop_front() {
+        while let Some(front) = self.committing.pop_front().or_else(|| self.flushing.pop_front()) {
             self.fail(front.waiting, error);
         }
     }
@@ -625,7 +675,10 @@ impl<C: Coordinator> Shard<C> {
     /// Fails the turns whose commit deadline has passed. Their records stay in the log and may still be committed; the
     /// callers just will not be notified.
     fn fail_overdue(&mut self, now: Instant) {
-        while let Some(front) = self.committing.pop_front_if(|front| front.deadline <= now) {
+        let is_overdue = |front: &mut UncommittedTurn<C>| front.deadline <= now;
+        while let Some(front) =
+            self.committing.pop_front_if(is_overdue).or_else(|| self.flushing.pop_front_if(is_overdue))
+        {
             self.fail(front.waiting, CoordinatorError::NotAvailable);
         }
     }

@@ -158,6 +158,8 @@ pub struct LogReader {
     pub(crate) cleaned_end: AtomicI64,
     /// The first offset of the oldest open transaction, or `i64::MAX`.
     pub(crate) first_open_transaction: AtomicI64,
+    /// Every record before this offset is known to be on disk.
+    pub(crate) recovery_point: AtomicI64,
     /// See [`Self::flush_offset`].
     pub(crate) flush_offset: AtomicI64,
     /// Never locked while a file is written: data workers read them, and a disk may hang.
@@ -183,6 +185,7 @@ impl LogReader {
             log_end_offset: AtomicI64::new(log_end_offset.0),
             cleaned_end: AtomicI64::new(cleaned_end.min(log_end_offset).0),
             first_open_transaction: AtomicI64::new(i64::MAX),
+            recovery_point: AtomicI64::new(0),
             flush_offset: AtomicI64::new(0),
             epochs: RwLock::new(epochs),
             stored_last_epoch: None,
@@ -196,6 +199,13 @@ impl LogReader {
     #[must_use]
     pub fn flush_offset(&self) -> Offset {
         Offset(self.flush_offset.load(Ordering::Acquire))
+    }
+
+    /// The first record below [`Self::flush_offset`] that is not known to be on disk, if there is one.
+    #[must_use]
+    pub fn unflushed_offset(&self) -> Option<Offset> {
+        let recovery_point = Offset(self.recovery_point.load(Ordering::Acquire));
+        (recovery_point < self.flush_offset().min(self.log_end_offset())).then_some(recovery_point)
     }
 
     /// Raises [`Self::flush_offset`].

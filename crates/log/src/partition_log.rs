@@ -61,7 +61,6 @@ pub struct PartitionLog {
     pub(crate) verifications: VerificationStates,
     /// `None` if the memory of the node has no limit.
     pub(crate) account: Option<Box<ProducerAccount>>,
-    recovery_point: Offset,
     pub(crate) unflushed_records: i64,
     /// When the oldest unflushed record was appended.
     pub(crate) unflushed_since_ms: i64,
@@ -107,13 +106,13 @@ impl PartitionLog {
         let loaded = load(&folder, &options, account.as_deref_mut()).map_err(storage)?;
         let LoadedLog { segments, epochs, stored_last_epoch, log_start_offset, log_end_offset, .. } = loaded;
         let reader = LogReader::new(segments, epochs, log_start_offset, log_end_offset, options.cleaned_end);
+        let recovery_point = options.recovery_point.min(log_end_offset).0.into();
         let mut log = Self {
             folder,
-            reader: Arc::new(LogReader { stored_last_epoch, ..reader }),
+            reader: Arc::new(LogReader { stored_last_epoch, recovery_point, ..reader }),
             producers: Box::new(loaded.producers),
             verifications: VerificationStates::default(),
             account,
-            recovery_point: options.recovery_point.min(log_end_offset),
             unflushed_records: 0,
             unflushed_since_ms: options.now_ms,
             names_changed: loaded.names_changed,
@@ -172,7 +171,7 @@ impl PartitionLog {
 
     /// Nothing before `start` is there any more, and nothing behind it yet.
     pub(crate) fn forget_content(&mut self, start: Offset) {
-        self.recovery_point = start;
+        self.reader.recovery_point.store(start.0, Ordering::Release);
         self.reader.cleaned_end.store(start.0, Ordering::Release);
         self.truncations = self.truncations.wrapping_add(1);
         self.unflushed_records = 0;
@@ -209,7 +208,7 @@ impl PartitionLog {
     /// Returns the offset below which all records are durable.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
-        self.recovery_point
+        Offset(self.reader.recovery_point.load(Ordering::Acquire))
     }
 
     /// Returns the state of all idempotent producers, ordered by id.
@@ -342,23 +341,18 @@ impl PartitionLog {
         self.reader.segments.load().iter().rev().skip(1).any(|segment| !segment.is_durable())
     }
 
-    /// Whether the next append can require a flush at all.
+    /// Whether the topic's settings can require a flush at all.
     #[must_use]
     pub fn may_need_flushes(&self) -> bool {
-        self.config.flush_messages < i64::MAX || self.config.flush_ms < i64::MAX || self.is_below_flush_offset()
+        self.config.flush_messages < i64::MAX || self.config.flush_ms < i64::MAX
     }
 
-    fn is_below_flush_offset(&self) -> bool {
-        self.recovery_point < self.reader.flush_offset()
-    }
-
-    /// Whether `flush.messages`, `flush.ms` or [`LogReader::flush_offset`] requires a flush now.
+    /// Whether `flush.messages` or `flush.ms` requires a flush now.
     #[must_use]
     pub fn needs_flush(&self, now_ms: i64) -> bool {
         self.unflushed_records > 0
             && (self.unflushed_records >= self.config.flush_messages
-                || now_ms.saturating_sub(self.unflushed_since_ms) >= self.config.flush_ms
-                || self.is_below_flush_offset())
+                || now_ms.saturating_sub(self.unflushed_since_ms) >= self.config.flush_ms)
     }
 
     /// Returns the work that makes all records in the log durable. Only one may be in progress at a time.
@@ -396,7 +390,7 @@ impl PartitionLog {
             self.unflushed_records = self.unflushed_records.max(1);
             return;
         }
-        self.recovery_point = self.recovery_point.max(flushed.end_offset);
+        self.reader.recovery_point.fetch_max(flushed.end_offset.0, Ordering::AcqRel);
         self.has_flushed = true;
         flushed.sealed.iter().for_each(|segment| segment.set_durable());
         if !flushed.sealed.is_empty() {
@@ -428,7 +422,7 @@ impl PartitionLog {
         let end = self.reader.log_end_offset();
         let segments = self.reader.segments.load();
         let (_, sealed) = segments.split_last().expect("a log has a segment at least");
-        let untouched = self.recovery_point == end
+        let untouched = self.recovery_point() == end
             && self.snapshot_offset == end
             && !self.names_changed
             && sealed.iter().all(|segment| segment.is_durable());
@@ -520,12 +514,12 @@ impl PartitionLog {
         let kept = segments.partition_point(|segment| segment.base_offset() < offset).max(1);
         let gone = segments.split_off(kept);
         let active = Arc::clone(&segments[kept - 1]);
-        self.recovery_point = self.recovery_point.min(offset);
+        self.reader.recovery_point.fetch_min(offset.0, Ordering::AcqRel);
         if !gone.is_empty() && active.unseal(index_bytes(&self.config))?.is_none() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a segment does not match its indexes"));
         }
         let end = active.end_before(offset)?;
-        self.recovery_point = self.recovery_point.min(end);
+        self.reader.recovery_point.fetch_min(end.0, Ordering::AcqRel);
         self.reader.cleaned_end.fetch_min(end.0, Ordering::AcqRel);
         self.reader.log_end_offset.store(end.0, Ordering::Release);
         let former_start = self.reader.log_start_offset.fetch_min(end.0, Ordering::AcqRel);

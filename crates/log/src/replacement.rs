@@ -127,6 +127,7 @@ impl PartitionLog {
         self.reader.segments.store(opened.segments.load_full());
         self.reader.set_damage(opened.known_damage());
         self.reader.cleaned_end.store(0, Ordering::Release);
+        self.reader.recovery_point.store(opened.recovery_point.load(Ordering::Acquire), Ordering::Release);
         self.reader.log_end_offset.store(opened.log_end_offset().0, Ordering::Release);
         self.reader.log_start_offset.store(opened.log_start_offset().0, Ordering::Release);
         self.reader.remote.has_start_file.store(false, Ordering::Release);

@@ -75,6 +75,8 @@ pub(crate) struct FollowerPosition {
     /// The epoch of its last record, which lets the leader detect that the two logs have diverged.
     pub(crate) last_fetched_epoch: Option<LeaderEpoch>,
     pub(crate) high_watermark: Offset,
+    /// The first record that a coordinator wants on disk, and that is not there yet.
+    pub(crate) unflushed_offset: Option<Offset>,
     pub(crate) destination: Destination,
 }
 
@@ -166,6 +168,7 @@ impl Partition {
             log_start_offset: if is_off { reader.local_log_start_offset() } else { reader.log_start_offset() },
             last_fetched_epoch: self.reader().latest_epoch(),
             high_watermark: self.high_watermark(),
+            unflushed_offset: self.reader().unflushed_offset(),
             destination: Destination::Log,
         };
         if compares_last_batch {
@@ -249,7 +252,7 @@ impl Partition {
             if needs_flush {
                 self.flushes.end_writing(Some(start..self.reader().log_end_offset()));
             }
-            if log.take_rolled() || needs_flush {
+            if log.take_rolled() || needs_flush || self.reader().unflushed_offset().is_some() {
                 self.flush_in_background();
             }
             if appended.is_err() {

@@ -79,13 +79,26 @@ pub(crate) struct ShareShard {
     /// partitions share one. After a failed append, a key stays here until its next record or the next pruning,
     /// which costs only an append of its own.
     unapplied: BTreeSet<SharePartitionKey>,
+    /// The share partitions with a start offset that is not known to be on all disks yet. Every reply about them waits
+    /// for that, also that to a retry after a timeout.
+    unflushed: BTreeMap<SharePartitionKey, u64>,
+    /// The number of flushes that this shard has asked for. It tells those of one share partition apart.
+    flush_count: u64,
     /// The offset after the last record that was applied.
     end_offset: i64,
 }
 
 impl ShareShard {
     pub(crate) fn new(config: Arc<ShareCoordinatorConfig>, topics: Arc<dyn TopicView>) -> Self {
-        Self { config, topics, states: BTreeMap::new(), unapplied: BTreeSet::new(), end_offset: 0 }
+        Self {
+            config,
+            topics,
+            states: BTreeMap::new(),
+            unapplied: BTreeSet::new(),
+            unflushed: BTreeMap::new(),
+            flush_count: 0,
+            end_offset: 0,
+        }
     }
 
     fn operate(&mut self, key: SharePartitionKey, operation: Operation, now_ms: i64, effects: &mut Effects<Self>) {
@@ -108,9 +121,16 @@ impl ShareShard {
             // jobs: those that a reset has brought back, or all that wait, by `share.auto.offset.reset`.
             if has_start_offset(&value) && (is_initialization || self.lacks_start_offset(&key)) {
                 effects.flush();
+                self.flush_count += 1;
+                self.unflushed.insert(key.clone(), self.flush_count);
             }
             self.unapplied.insert(key.clone());
-            effects.append(ShareRecord { key, value });
+            effects.append(ShareRecord { key: key.clone(), value });
+        }
+
+        if let Some(number) = self.unflushed.get(&key) {
+            effects.await_flush();
+            effects.when_committed((key, *number));
         }
     }
 
@@ -285,7 +305,8 @@ impl Coordinator for ShareShard {
     type Request = ShareRequest;
     type Record = ShareRecord;
     type Timer = ShareTimer;
-    type Completion = ();
+    /// A flush for a share partition, with its number.
+    type Completion = (SharePartitionKey, u64);
 
     fn encode(record: &ShareRecord, key: &mut Writer, value: &mut Writer) -> bool {
         record.encode(key, value)
@@ -336,12 +357,17 @@ impl Coordinator for ShareShard {
             Input::Timer(ShareTimer::Pruning) => {
                 // The state is settled, so these are left from failed appends.
                 self.unapplied.clear();
+                self.unflushed.retain(|key, _| self.states.contains_key(key));
                 self.prune(effects);
                 // The tombstones may have failed when the topics were deleted.
                 self.remove_deleted_topics(effects);
                 self.set_timer(ShareTimer::Pruning, now, effects);
             }
-            Input::Completed(..) => {}
+            Input::Completed((key, number), result) => {
+                if result.is_ok() && self.unflushed.get(&key) == Some(&number) {
+                    self.unflushed.remove(&key);
+                }
+            }
         }
     }
 

@@ -553,6 +553,7 @@ impl FetchOperation {
                 let fetch = FollowerFetch {
                     broker_epoch: epoch,
                     log_start_offset: (log_start_offset >= 0).then_some(Offset(log_start_offset)),
+                    unflushed_offset: Some(Offset(target.position.unflushed_offset)).filter(|offset| offset.0 >= 0),
                     is_eligible,
                     ..FollowerFetch::new(id, followed_epoch, Offset(target.position.offset))
                 };

@@ -68,6 +68,7 @@ mod share_consumer;
 mod shrinking;
 mod site;
 mod slow_disks;
+mod slow_syncs;
 mod stage;
 mod throttling;
 mod tiering;

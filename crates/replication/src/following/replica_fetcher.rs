@@ -5,7 +5,7 @@
 //!
 //! The offset of a fetch tells the leader that all records before it are replicated. So if a topic requires flushes,
 //! its partition is fetched again only once the records are on disk, as in Kafka. Other partitions of the lane do not
-//! wait for a slow disk.
+//! wait for a slow disk. A flush that only a coordinator wants stops no fetch: each request says whether it has ended.
 
 mod log_changes;
 mod log_state;
@@ -54,9 +54,12 @@ const GRACE: Duration = Duration::from_millis(5);
 /// How long a lane waits for flushes and other changes before it continues without their partitions. Most disks are
 /// faster.
 const FLUSH_PATIENCE: Duration = Duration::from_millis(5);
-/// The longest wait at the leader while the lane lacks a partition that is being flushed, so that it is soon fetched
-/// again.
-const WAIT_DURING_FLUSH: Duration = Duration::from_millis(20);
+/// The bounds of the wait at the leader while a partition of the lane is being flushed. Only the next request can tell
+/// the leader that the flush has ended.
+const WAIT_DURING_FLUSH_MIN: Duration = Duration::from_millis(1);
+const WAIT_DURING_FLUSH_MAX: Duration = Duration::from_millis(20);
+/// Within these bounds, the end of a flush is reported at most this part of its duration late.
+const WAIT_DURING_FLUSH_DIVISOR: u32 = 4;
 /// How often followers without room for records ask where the leader's log starts.
 const STARTS_INTERVAL: Duration = Duration::from_secs(5);
 const EARLIEST: i64 = -2;
@@ -214,6 +217,7 @@ impl ReplicaFetchers {
             is_connected: true,
             is_replaced: false,
             flushed: FetchWaiter::new(AwaitedEnd::HighWatermark),
+            flush_began: Instant::now(),
             starts_followed: None,
         };
         lanes.tasks.spawn_on(rescuable(copying.run()), &self.environment.data_runtime);
@@ -331,6 +335,8 @@ struct FetcherTask {
     is_replaced: bool,
     /// Woken when a partition that this lane waits for has been flushed.
     flushed: Arc<FetchWaiter>,
+    /// When a response has last started a flush.
+    flush_began: Instant,
     /// When the starts of the leader's logs were last adopted by partitions without room.
     starts_followed: Option<Instant>,
 }
@@ -395,10 +401,20 @@ impl FetcherTask {
         sleep(GRACE).await;
     }
 
+    /// How long the leader may hold the next request. A flush that has just begun is likely to end soon, while one on a
+    /// slow disk must not cause a request in every millisecond.
+    fn wait_max(&self, due: &FetchPlan) -> Duration {
+        if due.flushing.is_empty() && !due.reports_flush {
+            return self.settings.wait_max;
+        }
+
+        let wait = self.flush_began.elapsed() / WAIT_DURING_FLUSH_DIVISOR;
+        wait.clamp(WAIT_DURING_FLUSH_MIN, WAIT_DURING_FLUSH_MAX).min(self.settings.wait_max)
+    }
+
     async fn fetch(&mut self, due: &FetchPlan) -> Result<(), PeerError> {
         let settings = self.settings;
-        let wait_max =
-            if due.flushing.is_empty() { settings.wait_max } else { settings.wait_max.min(WAIT_DURING_FLUSH) };
+        let wait_max = self.wait_max(due);
         let mut request = FetchRequest {
             replica_state: ReplicaState { replica_id: self.node_id.0, replica_epoch: self.broker_epoch.0 },
             max_wait_ms: i32::try_from(wait_max.as_millis()).unwrap_or(i32::MAX),
@@ -413,6 +429,7 @@ impl FetcherTask {
             log_start_offset: position.log_start_offset.0,
             partition_max_bytes: settings.partition_max_bytes,
             high_watermark: position.high_watermark.0,
+            unflushed_offset: position.unflushed_offset.map_or(-1, |offset| offset.0),
             ..FetchPartition::default()
         });
         let sent_at = Instant::now();
@@ -445,7 +462,11 @@ impl FetcherTask {
                     if self.is_replaced {
                         return Ok(());
                     }
-                    flushes.extend(AwaitedFlush::new(partition, &self.flushed));
+                    let flush = AwaitedFlush::new(partition, &self.flushed);
+                    if flush.is_some() || answer.flush_offset > 0 {
+                        self.flush_began = Instant::now();
+                    }
+                    flushes.extend(flush);
                 }
             }
         }

@@ -319,7 +319,8 @@ impl ReplicaManager {
             log.reader().require_flush_below(log.reader().log_end_offset());
         }
         let has_unsynced_segments = log.has_unsynced_segments();
-        let lacks_flush = log.may_need_flushes() && log.recovery_point() < log.reader().log_end_offset();
+        let lacks_flush = (log.may_need_flushes() && log.recovery_point() < log.reader().log_end_offset())
+            || log.reader().unflushed_offset().is_some();
         let partition = Partition::new(
             topic_partition.clone(),
             Arc::clone(config),

@@ -208,7 +208,7 @@ impl Partition {
             // A marker moves the last stable offset before it is committed itself.
             self.mark();
         }
-        if needs_flush || rolled {
+        if needs_flush || rolled || self.reader().unflushed_offset().is_some() {
             self.flush_in_background();
         }
         if !appended.is_empty() {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use dohle_model::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use tokio::time::Instant;
 
-use crate::leading::leader_state::{FollowerFetch, IsrProposal};
+use crate::leading::leader_state::{FollowerFetch, IsrProposal, LeaderState};
 use crate::partition::offsets::Movement;
 use crate::partition::{Partition, PartitionError};
 
@@ -67,6 +67,21 @@ impl Partition {
         Err(self.check_leadership(Some(epoch)).err().unwrap_or(PartitionError::NotLeader))
     }
 
+    /// Like [`Self::committed_in`], but not beyond a record that a coordinator wants on disk, and that some in-sync
+    /// replica has not flushed yet. The partition's watchers are woken when it rises.
+    ///
+    /// # Errors
+    /// Those of [`Self::committed_in`].
+    pub fn flushed_in(&self, epoch: LeaderEpoch) -> Result<Offset, PartitionError> {
+        // Read first: a replica that has a committed record has told by then whether it is on its disk.
+        let committed = self.committed_in(epoch)?;
+        let of_followers = self.role.read().leader().map(LeaderState::unflushed_offset);
+        let of_followers = of_followers.ok_or(PartitionError::NotLeader)?;
+
+        let unflushed = of_followers.into_iter().chain(self.reader().unflushed_offset());
+        Ok(unflushed.fold(committed, Offset::min))
+    }
+
     /// Advances the high watermark to what the replicas have, and completes the requests that wait for it. Returns
     /// `None` if this broker does not lead.
     pub(crate) fn advance_high_watermark(&self) -> Option<Progress> {
@@ -92,29 +107,29 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.update_replicas(partition_epoch, replicas, isr);
         }
-        self.mark();
+        self.wake_watchers();
         self.advance_high_watermark();
     }
 
     /// Records the progress of a follower. Returns the ISR change that this makes possible, to be proposed to the
     /// controller.
     pub fn on_follower_fetch(&self, fetch: &FollowerFetch, lag_max: Duration) -> Option<IsrProposal> {
-        let (was_idle, starts_elsewhere, proposal) = {
+        let (was_idle, has_awaited_change, proposal) = {
             let mut role = self.role.write();
             let leader = role.leader_mut()?;
             let was_idle = leader.idle_in(fetch.follower).is_some();
-            let starts_elsewhere =
+            let has_awaited_change =
                 leader.on_follower_fetch(fetch, self.reader().log_end_offset(), Instant::now(), lag_max);
             // Under the same lock as the high watermark: see the rule.
-            (was_idle, starts_elsewhere, leader.propose_expansion(fetch.follower, self.high_watermark()))
+            (was_idle, has_awaited_change, leader.propose_expansion(fetch.follower, self.high_watermark()))
         };
         self.advance_high_watermark();
         if was_idle {
             // This fetch may be a late one from outside the session, which then has to repeat its position.
             self.mark();
         }
-        if starts_elsewhere {
-            // Pending DeleteRecords requests wait for this.
+        if has_awaited_change {
+            // DeleteRecords waits for the start, and a coordinator for the flush.
             self.wake_watchers();
         }
         proposal
@@ -135,7 +150,7 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.on_isr_changed(leader_epoch, partition_epoch, isr);
         }
-        self.mark();
+        self.wake_watchers();
         self.advance_high_watermark();
     }
 
@@ -144,6 +159,7 @@ impl Partition {
         if let Some(leader) = self.role.write().leader_mut() {
             leader.on_isr_refused(proposal);
         }
+        self.wake_watchers();
         self.advance_high_watermark();
     }
 

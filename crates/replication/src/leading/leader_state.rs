@@ -26,6 +26,8 @@ pub struct FollowerFetch {
     pub offset: Offset,
     /// The first offset of the follower's log, if the request contains it.
     pub log_start_offset: Option<Offset>,
+    /// The first record that a coordinator wants on disk, and that the follower has not flushed yet.
+    pub unflushed_offset: Option<Offset>,
     /// Whether this registration is active according to the metadata: neither fenced nor shutting down.
     pub is_eligible: bool,
 }
@@ -35,7 +37,15 @@ impl FollowerFetch {
     /// fields are unknown.
     #[must_use]
     pub fn new(follower: BrokerId, leader_epoch: Option<LeaderEpoch>, offset: Offset) -> Self {
-        Self { follower, leader_epoch, broker_epoch: None, offset, log_start_offset: None, is_eligible: false }
+        Self {
+            follower,
+            leader_epoch,
+            broker_epoch: None,
+            offset,
+            log_start_offset: None,
+            unflushed_offset: None,
+            is_eligible: false,
+        }
     }
 }
 
@@ -75,6 +85,15 @@ pub(crate) struct IdleFollower {
     pub(crate) last_fetch: LastFetch,
 }
 
+/// A flush that a coordinator has asked for, and that a follower has not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct PendingFlush {
+    /// The first record that is not on the follower's disk.
+    offset: Offset,
+    /// When the follower first reported this offset.
+    since: Instant,
+}
+
 /// The state of a follower, as far as the leader has learned it in this epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Follower {
@@ -83,6 +102,8 @@ struct Follower {
     end: Option<Offset>,
     /// The first offset of the follower's log.
     log_start: Option<Offset>,
+    /// Boxed, because it is rare and each partition would pay for it with memory.
+    pending_flush: Option<Box<PendingFlush>>,
     broker_epoch: Option<BrokerEpoch>,
     /// The last time at which the follower had all records that the leader had then.
     caught_up_at: Option<Instant>,
@@ -103,6 +124,7 @@ impl Follower {
             id,
             end: None,
             log_start: None,
+            pending_flush: None,
             broker_epoch: None,
             caught_up_at,
             last_fetch: None,
@@ -127,8 +149,16 @@ impl Follower {
     }
 
     fn is_caught_up(&self, leader_end: Offset, now: Instant, lag_max: Duration) -> bool {
-        self.end.is_some_and(|end| end >= leader_end)
-            || self.last_caught_up_at().is_some_and(|at| now.duration_since(at) <= lag_max)
+        let is_recent = |at: Instant| now.duration_since(at) <= lag_max;
+        let has_records =
+            self.end.is_some_and(|end| end >= leader_end) || self.last_caught_up_at().is_some_and(is_recent);
+
+        // Otherwise a disk that finishes no sync would keep a coordinator's replies waiting for good.
+        has_records && self.pending_flush.as_ref().is_none_or(|flush| is_recent(flush.since))
+    }
+
+    fn unflushed_offset(&self) -> Option<Offset> {
+        self.pending_flush.as_ref().map(|flush| flush.offset)
     }
 }
 
@@ -353,7 +383,7 @@ impl LeaderState {
     }
 
     /// Updates the state of a follower from its fetch. `log_end_offset` is the end of the leader's log. Returns whether
-    /// the start of the follower's log has changed. Ignores fetches of an earlier registration, because that process
+    /// its log start or its pending flush has changed. Ignores fetches of an earlier registration, because that process
     /// has ended and may have lost records, and those of another leader epoch: the same offsets may belong to other
     /// records.
     pub fn on_follower_fetch(
@@ -383,14 +413,17 @@ impl LeaderState {
         }
         follower.last_fetch = Some((now, log_end_offset));
         follower.end = Some(fetch.offset);
+        let has_other_flush = follower.unflushed_offset() != fetch.unflushed_offset;
+        if has_other_flush {
+            follower.pending_flush = fetch.unflushed_offset.map(|offset| Box::new(PendingFlush { offset, since: now }));
+        }
         if !is_in_isr {
             follower.catching_up_at = Some(now);
         }
         follower.is_joining = !is_in_isr && fetch.is_eligible && follower.is_caught_up(log_end_offset, now, lag_max);
-        match fetch.log_start_offset {
-            Some(start) => follower.log_start.replace(start) != Some(start),
-            None => false,
-        }
+        let has_other_start =
+            fetch.log_start_offset.is_some_and(|start| follower.log_start.replace(start) != Some(start));
+        has_other_start || has_other_flush
     }
 
     /// Counts every further request of a session as a fetch of its follower. Refuses, and returns false, unless the
@@ -418,11 +451,12 @@ impl LeaderState {
         self.follower(follower)?.idle_in.as_ref()
     }
 
-    /// Proposes to add a follower to the ISR if it has all committed records and was eligible at its last fetch.
+    /// Proposes to add a follower to the ISR if it has all committed records, also on disk where a coordinator wants
+    /// that, and was eligible at its last fetch.
     pub fn propose_expansion(&mut self, follower: BrokerId, high_watermark: Offset) -> Option<IsrProposal> {
         let known = self.follower(follower)?;
         let has_everything = known.end.is_some_and(|end| end >= high_watermark && end >= self.epoch_start);
-        if !known.is_joining || !has_everything || self.proposed.is_some() {
+        if !known.is_joining || !has_everything || known.pending_flush.is_some() || self.proposed.is_some() {
             return None;
         }
         let mut isr = self.isr.to_vec();
@@ -518,13 +552,21 @@ impl LeaderState {
         {
             return None;
         }
-        let is_proposed = |id: &BrokerId| {
-            self.proposed.as_ref().is_some_and(|proposed| proposed.isr.iter().any(|(member, _)| member == id))
-        };
-        let counts =
-            |follower: &&Follower| follower.is_joining || self.isr.contains(&follower.id) || is_proposed(&follower.id);
+        let counts = |follower: &&Follower| follower.is_joining || self.may_be_in_isr(follower.id);
         let counting = self.followers.iter().filter(counts);
         counting.map(|follower| follower.end).try_fold(log_end_offset, |lowest, end| Some(lowest.min(end?)))
+    }
+
+    /// The first record that a coordinator wants on disk, and that a follower which may be in the ISR has not flushed.
+    #[must_use]
+    pub fn unflushed_offset(&self) -> Option<Offset> {
+        let counting = self.followers.iter().filter(|follower| self.may_be_in_isr(follower.id));
+        counting.filter_map(Follower::unflushed_offset).min()
+    }
+
+    fn may_be_in_isr(&self, id: BrokerId) -> bool {
+        let is_proposed = |proposed: &IsrProposal| proposed.isr.iter().any(|(member, _)| *member == id);
+        self.isr.contains(&id) || self.proposed.as_deref().is_some_and(is_proposed)
     }
 }
 
@@ -564,6 +606,7 @@ mod tests {
                 broker_epoch: Some(BrokerEpoch(1)),
                 offset: Offset(offset),
                 log_start_offset: None,
+                unflushed_offset: None,
                 is_eligible: true,
             });
         }
@@ -616,6 +659,42 @@ mod tests {
         assert_eq!(leader.high_watermark(), Some(7));
     }
 
+    fn flushing(follower: i32, offset: i64, unflushed: i64) -> FollowerFetch {
+        FollowerFetch {
+            unflushed_offset: Some(Offset(unflushed)),
+            broker_epoch: Some(BrokerEpoch(1)),
+            is_eligible: true,
+            ..FollowerFetch::new(BrokerId(follower), None, Offset(offset))
+        }
+    }
+
+    #[test]
+    fn pending_flush_holds_back_no_record_until_the_follower_leaves_the_isr_for_it() {
+        let mut leader = Leader::new(&[1, 2], &[1, 2], 1);
+        leader.fetch_as(flushing(2, 10, 4));
+        assert_eq!(leader.high_watermark(), Some(10));
+        assert_eq!(leader.state.unflushed_offset(), Some(Offset(4)));
+
+        leader.wait(30);
+        leader.fetch_as(flushing(2, 10, 4));
+        assert_eq!(leader.shrink(), None);
+
+        leader.wait(1);
+        assert_eq!(leader.shrink(), Some(vec![1]));
+        leader.committed(1, &[1]);
+        assert_eq!(leader.state.unflushed_offset(), None);
+    }
+
+    #[test]
+    fn follower_joins_the_isr_once_its_flush_has_ended() {
+        let mut leader = Leader::new(&[1, 2], &[1], 1);
+        leader.fetch_as(flushing(2, 10, 4));
+        assert_eq!(leader.expand(2, 10), None);
+
+        leader.fetch(2, 10);
+        assert_eq!(leader.expand(2, 10), Some(vec![1, 2]));
+    }
+
     #[test]
     fn high_watermark_does_not_move_below_min_insync_replicas() {
         assert_eq!(Leader::new(&[1, 2, 3], &[1], 2).high_watermark(), None);
@@ -631,6 +710,7 @@ mod tests {
             broker_epoch: Some(BrokerEpoch(0)),
             offset: Offset(9),
             log_start_offset: None,
+            unflushed_offset: None,
             is_eligible: true,
         };
         leader.fetch_as(late);
@@ -736,6 +816,7 @@ mod tests {
             broker_epoch: None,
             offset: Offset(9),
             log_start_offset: Some(Offset(start)),
+            unflushed_offset: None,
             is_eligible: true,
         };
         assert_eq!(low(&leader, &[]), Some(Offset(7)), "dead followers do not count");

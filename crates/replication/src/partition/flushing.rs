@@ -1,7 +1,10 @@
 //! When the records of a partition are on disk, if its topic (`flush.messages`, `flush.ms`) or a coordinator asks for
 //! that.
 //!
-//! Which records still have to be flushed depends on the log, not on the role of this broker: records that a follower
+//! A coordinator's flush holds back no record. Followers go on fetching, and tell the leader what is not on their disks
+//! yet. Only the coordinator's replies that need the flush wait, for [`Partition::flushed_in`].
+//!
+//! The topic's settings hold records back. Which of them still have to be flushed depends on the log, not on the role of this broker: records that a follower
 //! has copied must be flushed before they count as replicated, and also before a leader commits them if this broker
 //! leads meanwhile. Truncation ends it for the records that it removes.
 //!
@@ -134,6 +137,7 @@ impl Partition {
             self.with_open_log(PartitionLog::on_flush_failed);
             self.fail(error);
         })?;
+        let was_requested = self.reader().unflushed_offset().is_some();
         let has_settled = self.with_open_log(|log| {
             log.on_flushed(flushed);
             // Under the log's lock, so that no truncation comes in between.
@@ -145,6 +149,9 @@ impl Partition {
                 // The fetcher waits for this before it reports the records to the leader.
                 None => self.wake_watchers(),
             }
+        }
+        if was_requested {
+            self.wake_watchers();
         }
         Ok(())
     }
@@ -185,6 +192,10 @@ impl Partition {
             }
             // Others may use the thread before the next one. Any other error has closed the partition.
             _ => {
+                // A flush covers nothing if the log was truncated meanwhile.
+                if self.reader().unflushed_offset().is_some() {
+                    self.flushes.request();
+                }
                 if !self.is_closed() && self.flushes.end() {
                     self.queue_flush();
                 }

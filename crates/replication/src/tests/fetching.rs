@@ -282,6 +282,62 @@ async fn other_partitions_do_not_wait_for_a_slow_flush() {
     assert!(asked.contains(&slow.partition.topic_id().0), "it is fetched on");
 }
 
+#[tokio::test(start_paused = true)]
+async fn lane_asks_again_soon_after_a_flush_has_begun_and_less_often_while_it_lasts() {
+    let Fixture { disk, environment, .. } = fixture(config());
+    let environment = Environment { offload: Arc::new(Stuck::default()), ..environment };
+    let slow = open(disk, environment, TopicConfig { flush_messages: 1, ..config() });
+    let (fetchers, mut requests) = fetchers(&slow);
+    for partition in [&slow.partition, &other_partition(&slow)] {
+        follow(partition, 1);
+        fetchers.assign(partition, Some(LEADER));
+    }
+    next(&mut requests).await.1.send(response(&slow.partition, Some(copied(0, 1, "a")))).unwrap();
+    let began = Instant::now();
+
+    loop {
+        let (request, answer) = next(&mut requests).await;
+        let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
+        assert!(wait <= began.elapsed() / 4, "{wait:?} after {:?}", began.elapsed());
+        if began.elapsed() > Duration::from_millis(100) {
+            assert_eq!(wait, Duration::from_millis(20));
+            break;
+        }
+
+        tokio::time::sleep(wait).await;
+        answer.send(FetchResponse::default()).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_goes_on_fetching_during_a_flush_for_a_coordinator_and_reports_its_end() {
+    let Fixture { disk, environment, .. } = fixture(config());
+    let stuck = Arc::new(Stuck::default());
+    let environment = Environment { offload: Arc::clone(&stuck) as _, ..environment };
+    let slow = open(disk, environment, config());
+    let (fetchers, mut requests) = fetchers(&slow);
+    follow(&slow.partition, 1);
+    fetchers.assign(&slow.partition, Some(LEADER));
+    let mut first = response(&slow.partition, Some(copied(0, 1, "a")));
+    first.responses[0].partitions[0].flush_offset = 1;
+    next(&mut requests).await.1.send(first).unwrap();
+
+    for offset in 1..3 {
+        let (request, answer) = next(&mut requests).await;
+        let asked = &request.topics[0].partitions[0];
+        assert_eq!((asked.fetch_offset, asked.unflushed_offset, request.max_wait_ms), (offset, 0, 1));
+        answer.send(response(&slow.partition, Some(copied(offset, 1, "a")))).unwrap();
+    }
+
+    let (_, answer) = next(&mut requests).await;
+    let flushes = std::mem::take(&mut *stuck.0.lock());
+    flushes.into_iter().for_each(|flush| flush());
+    answer.send(FetchResponse::default()).unwrap();
+
+    let (request, _answer) = next(&mut requests).await;
+    assert_eq!(request.topics[0].partitions[0].unflushed_offset, -1);
+}
+
 fn fetch_offsets(request: &FetchRequest) -> Vec<(Uuid, i64)> {
     request.topics.iter().map(|topic| (topic.topic_id, topic.partitions[0].fetch_offset)).collect()
 }

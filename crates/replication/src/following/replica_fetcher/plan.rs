@@ -26,6 +26,8 @@ pub(super) struct FetchPlan {
     pub(super) next_urgent: Option<Instant>,
     /// Partitions whose records have to reach the disk first.
     pub(super) flushing: Vec<AwaitedFlush>,
+    /// Whether a partition that is fetched reports a flush that has not ended.
+    pub(super) reports_flush: bool,
     /// Partitions whose disk has no room for records.
     pub(super) without_room: Vec<Arc<Partition>>,
 }
@@ -103,7 +105,13 @@ impl Planner {
                 return followed.is_some();
             };
             fetched.insert(*key, Arc::clone(partition));
-            let is_busy = has_changed || lacks_space || partition.lags() || position.destination != Destination::Log;
+            let is_flushing = position.unflushed_offset.is_some();
+            plan.reports_flush |= is_flushing;
+            let is_busy = has_changed
+                || is_flushing
+                || lacks_space
+                || partition.lags()
+                || position.destination != Destination::Log;
             let is_idle =
                 || !awaits_disk(partition) && !partition.lags() && partition.follower_position() == Some(position);
             is_busy || !idle.insert(partition, *key, is_idle)
