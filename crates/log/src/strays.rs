@@ -38,8 +38,6 @@ pub struct SegmentFiles {
     pub size_bytes: u64,
     /// The base offset of the last segment.
     pub last_base_offset: Offset,
-    /// When a segment was last written, in milliseconds since 1970.
-    pub modified_ms: i64,
 }
 
 impl SegmentFiles {
@@ -51,7 +49,6 @@ impl SegmentFiles {
 
             files.size_bytes += facts.size_bytes;
             files.last_base_offset = files.last_base_offset.max(base_offset);
-            files.modified_ms = files.modified_ms.max(facts.modified_ms);
         }
         Ok(files)
     }

@@ -58,6 +58,7 @@ mod queue_resets;
 mod quiet_partitions;
 mod readers;
 mod recovery;
+mod replaced_logs;
 mod replication;
 mod runs;
 mod safe_stops;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dohle_config::TopicConfig;
-use dohle_log::{SegmentFiles, TruncatedFolder, TruncationCause};
+use dohle_log::{TruncatedFolder, TruncationCause};
 use dohle_metadata::Image;
 use dohle_metadata::founding::Founding;
 use dohle_model::{Offset, TopicName};
@@ -24,18 +24,18 @@ struct LiveLog {
     size_bytes: u64,
 }
 
-/// The limit of a topic by which retention would have deleted all these segments, if there is one.
+/// The limit of a topic by which retention would have deleted all records in a folder, if there is one.
 fn expiry_by_topic(
-    segments: SegmentFiles,
+    folder: &TruncatedFolder,
     config: &TopicConfig,
     live: Option<LiveLog>,
     now_ms: Option<i64>,
 ) -> Option<Expiry> {
-    // The timestamps of the records are not at hand, and are rarely later than the last write.
-    let is_too_old = |now_ms: i64| config.retention_ms >= 0 && now_ms - segments.modified_ms > config.retention_ms;
+    // The timestamps of the records are not at hand, and are rarely later than the time at which they were set aside.
+    let is_too_old = |now_ms: i64| config.retention_ms >= 0 && now_ms - folder.truncated_at_ms > config.retention_ms;
     let is_followed_by_enough = |live: LiveLog| {
         let is_full = u64::try_from(config.retention_bytes).is_ok_and(|limit| live.size_bytes >= limit);
-        is_full && segments.last_base_offset < live.log_start_offset
+        is_full && folder.segments.last_base_offset < live.log_start_offset
     };
 
     if !config.cleanup_policy.delete {
@@ -106,7 +106,7 @@ impl ReplicaManager {
             log_start_offset: partition.reader().log_start_offset(),
             size_bytes: partition.reader().size_bytes(),
         });
-        expiry_by_topic(folder.segments, &self.config_of(image, topic), live, now_ms)
+        expiry_by_topic(folder, &self.config_of(image, topic), live, now_ms)
     }
 }
 
@@ -122,12 +122,20 @@ fn is_of_deleted_topic(folder: &TruncatedFolder, image: &Image, deleted: &BTreeS
 #[cfg(test)]
 mod tests {
     use dohle_config::CleanupPolicy;
+    use dohle_log::SegmentFiles;
 
     use super::*;
+    use crate::tests::topic_partition;
 
     #[test]
     fn replaced_log_expires_only_by_evidence() {
-        let segments = SegmentFiles { size_bytes: 50, last_base_offset: Offset(10), modified_ms: 1000 };
+        let folder = TruncatedFolder {
+            cause: TruncationCause::Replacement,
+            truncated_at_ms: 1000,
+            path: "/data/folder".into(),
+            partition: topic_partition(),
+            segments: SegmentFiles { size_bytes: 50, last_base_offset: Offset(10) },
+        };
         let limited = TopicConfig { retention_ms: 500, retention_bytes: 100, ..TopicConfig::default() };
         let unlimited = TopicConfig { retention_ms: -1, retention_bytes: -1, ..TopicConfig::default() };
         let compacted =
@@ -144,7 +152,7 @@ mod tests {
         ];
 
         for (config, live, now_ms, expected) in cases {
-            assert_eq!(expiry_by_topic(segments, config, live, now_ms), expected, "{live:?} at {now_ms:?}");
+            assert_eq!(expiry_by_topic(&folder, config, live, now_ms), expected, "{live:?} at {now_ms:?}");
         }
     }
 }
