@@ -228,7 +228,7 @@ failover: setup-clients quick ## Measure how long partitions are without service
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/failover" --out "$(CARGO_TARGET_DIR)/failover" $(ARGS)
 
-upgrade: setup-clients quick ## Upgrade a cluster node by node from another build (FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
+upgrade: setup-clients quick ## Upgrade a cluster node by node from the previous release (or FROM=path-or-commit) under load, and back (ARGS="--rounds 3")
 	$(BUILD_FOR_TESTS)
 	DOHLE_BIN="$${DOHLE_BIN:-$(DOHLE)}" CARGO_MANIFEST_DIR="$(CURDIR)/integration-tests" \
 		"$(CARGO_TARGET_DIR)/debug/failover" upgrade $(if $(FROM),--from '$(FROM)') --out "$(CARGO_TARGET_DIR)/upgrade" $(ARGS)

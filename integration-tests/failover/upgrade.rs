@@ -28,8 +28,9 @@ const MORE_MS: f64 = 250.0;
 /// exit code is 1 if something is violated, or if a pause during an upgrade is longer than in the plain restarts.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The earlier build: the path of its binary, or a commit of this repository, which is built first.
-    #[arg(long, value_name = "PATH-OR-COMMIT")]
+    /// The earlier build: the path of its binary, or a commit of this repository, which is built first. The default is
+    /// the previous release, 0.3.0.
+    #[arg(long, value_name = "PATH-OR-COMMIT", default_value = "ad76a11")]
     from: String,
     /// Number of upgrades, each with a way back.
     #[arg(long, default_value_t = 1)]
