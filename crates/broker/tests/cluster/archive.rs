@@ -46,11 +46,14 @@ pub(crate) struct Writer<'a> {
     last: BTreeMap<Partition, (Batch, i64)>,
     /// The records of the open transaction.
     open: Vec<(Partition, i64)>,
+    /// Whether it has sent a batch since the last transaction ended, perhaps without an acknowledgement.
+    has_sent: bool,
 }
 
 impl<'a> Writer<'a> {
     pub(crate) async fn new(site: &'a Site<'a>, is_transactional: bool) -> Self {
-        let mut writer = Self { site, id: -1, transactional: None, last: BTreeMap::new(), open: Vec::new() };
+        let mut writer =
+            Self { site, id: -1, transactional: None, last: BTreeMap::new(), open: Vec::new(), has_sent: false };
         if is_transactional {
             // With a single name, a request that is delivered late would replace the producer.
             let producer = until(async || {
@@ -101,7 +104,11 @@ impl<'a> Writer<'a> {
     async fn send(&mut self, partition: Partition, batch: Batch) -> Result<(), Forgotten> {
         let site = self.site;
         let last_offset = self.last.get(&partition).map(|(_, offset)| *offset);
-        let may_be_forgotten = || last_offset.is_some_and(|last| last < site.model(partition, |it| it.start_max()));
+        // A leader compares the retry of a transactional batch with the stored one, which may be deleted by then.
+        let own_offset_min = self.transactional.as_ref().map(|_| site.model(partition, |model| model.known_end()));
+        let needed = last_offset.or(own_offset_min);
+        let may_be_forgotten = || needed.is_some_and(|needed| needed < site.model(partition, |it| it.start_max()));
+        self.has_sent = true;
         let sent = until(async || match self.send_once(partition, &batch).await {
             Ok(offset) => Ok(Ok(offset)),
             Err(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) if may_be_forgotten() => {
@@ -125,12 +132,13 @@ impl<'a> Writer<'a> {
 
     /// Ends the transaction, if there is one.
     pub(crate) async fn end(&mut self, commits: bool) {
-        let Some(producer) = self.transactional.as_mut().filter(|_| !self.open.is_empty()) else { return };
+        let Some(producer) = self.transactional.as_mut().filter(|_| self.has_sent) else { return };
         for (partition, offset) in self.open.drain(..) {
             self.site.model(partition, |model| model.note_outcome(offset, commits));
         }
         until(async || self.site.end_transaction(producer, commits).await).await;
         self.last.clear();
+        self.has_sent = false;
     }
 }
 
