@@ -140,6 +140,8 @@ impl Generator {
             _ => Layout { controllers: 3, ..THREE },
         };
         scenario.mirror = Some(layout);
+        // A mirror takes the gaps of an aged log for damage, as `plans/failing/mirror_copies_old_gaps.plan` shows.
+        scenario.aged_without = None;
         scenario.clients.insert(Clients::Application);
         // A mirror fails a partition whose tombstones may have expired before it has copied them.
         set(scenario, LEDGER, ("delete.retention.ms", "86400000"));
