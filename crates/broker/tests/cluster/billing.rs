@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use dohle_client::Admin;
 use dohle_client::admin::{ProducerState, TransactionFilter};
@@ -27,6 +28,8 @@ const PARTITIONS: [Partition; 2] = [(PAYMENTS, 0), (PAYMENTS, 1)];
 const PRODUCERS: [(&str, Versions); 2] = [("billing", Versions::NEWEST), ("refunds", Versions::LIBRDKAFKA)];
 /// The share groups, and when they begin at the latest, in milliseconds. A cut can only take the state of a young one.
 const QUEUES: [(&str, u64); 3] = [("printing", 1), ("mailing", 4000), ("shipping", 12_000)];
+/// The time for a fetch and its acknowledgement. At a distance, the leader's requests to the coordinator take seconds.
+const JOB_MAX: Duration = Duration::from_secs(5);
 /// An instance can fail at each of its three partitions once.
 const RESTARTS_MAX: usize = 3;
 
@@ -115,7 +118,7 @@ impl Worker {
         }
         let Some(topic_id) = self.topic_id else { return Ok(Vec::new()) };
         let mut session = ShareSession::new(self.group, &self.id, topic_id, self.partition);
-        site.ask(Role::Leader(JOBS, self.partition), async |leader| {
+        site.ask_within(Role::Leader(JOBS, self.partition), JOB_MAX, async |leader| {
             let jobs = match session.fetch(leader, 300).await? {
                 Ok(jobs) => jobs,
                 Err(code) => return io::Result::Ok(Err(code)),

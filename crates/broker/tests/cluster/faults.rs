@@ -16,7 +16,7 @@ use crate::interventions::Intervention;
 use crate::moves::Operator;
 use crate::name_server::NameFault;
 use crate::scenario::Planned;
-use crate::site::wait_for;
+use crate::site::{Answer, Site, wait_for};
 use crate::slow_disks::{FolderCopy, Pace};
 use crate::stage::Stage;
 use crate::world::{CLIENTS, Cluster};
@@ -32,7 +32,8 @@ pub(crate) enum Fault {
     Kill(u8),
     /// The same, and its disk loses some of what was not synced.
     PowerCut(u8),
-    /// The node is stopped cleanly, and started again at the end. A node that is still stopping then is killed.
+    /// The node is stopped cleanly, and started again at the end. A node that is still stopping then is killed,
+    /// unless the scenario is routine.
     Stop(u8),
     /// All nodes are told to stop, and each is started again once it has. Those that are still stopping at the end are
     /// killed.
@@ -343,6 +344,22 @@ pub(crate) async fn carry_out(faults: &[Planned], stage: &Stage<'_>) {
     join!(change_machines(faults, stage), join_all(interventions));
 }
 
+/// In a routine restart, a node is stopped only while all replicas are in sync, and is never killed.
+async fn wait_like_an_operator(site: &Site<'_>, node: u8, change: Change) {
+    if change == Change::End {
+        wait_for(async || site.world().is_alive(node), |is_alive| !is_alive).await;
+        return;
+    }
+
+    site.wait_until_running().await;
+    let out_of_sync = async || {
+        let topics = site.ask_any(async |client| client.metadata().await).await?.topics;
+        let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+        Answer::Ok(partitions.find(|partition| partition.isr_nodes.len() < partition.replica_nodes.len()))
+    };
+    wait_for(out_of_sync, |answer| matches!(answer, Ok(None))).await.unwrap();
+}
+
 async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
     let start = Instant::now();
     let operator = Operator {
@@ -367,6 +384,12 @@ async fn change_machines(faults: &[Planned], stage: &Stage<'_>) {
     changes.sort();
     for (at, change, index) in changes {
         sleep_until(start + at).await;
+        if let Fault::Stop(node) = faults[index].fault
+            && stage.scenario.is_routine
+        {
+            wait_like_an_operator(stage.main(), node, change).await;
+        }
+
         let cluster = &mut *stage.main().world();
         let ongoing = &mut ongoing[index];
         tracing::info!(fault = %ongoing.fault, ?change, "fault");

@@ -10,7 +10,7 @@ use tokio::select;
 use tokio::time::sleep;
 
 use crate::archive::{self, ARCHIVE};
-use crate::model::Reason;
+use crate::model::{Policy, Reason};
 use crate::site::operator::PREFERRED;
 use crate::site::{HAS_STALLS, Site, wait_for};
 use crate::stage::Stage;
@@ -74,6 +74,12 @@ pub(crate) enum Intervention {
     PauseMirror,
     /// In the cluster with this number, some partition gets other replicas, and the preferred leaders are elected.
     Reassign(u8),
+    /// A topic gets another setting. A `retention.ms` must be lower than the one before.
+    Configure {
+        topic: String,
+        name: String,
+        value: String,
+    },
 }
 
 impl Intervention {
@@ -121,8 +127,20 @@ impl Intervention {
                 mirror.resume().await;
             }
             Self::Reassign(index) => reassign(stage.site(index)).await,
+            Self::Configure { ref topic, ref name, ref value } => configure(site, topic, name, value).await,
         }
     }
+}
+
+async fn configure(site: &Site<'_>, topic: &str, name: &str, value: &str) {
+    // The change may take effect long before it is confirmed, so the models learn of it first.
+    if name == "retention.ms" {
+        for partition in site.history().partitions().into_iter().filter(|partition| partition.0 == topic) {
+            site.model(partition, |model| model.policy = Policy::Ms(value.parse().unwrap()));
+        }
+    }
+
+    site.configure(topic, &[(name, value)]).await;
 }
 
 async fn crash(site: &Site<'_>, node: u8, fate: DiskFate, duration: Duration) {
@@ -178,6 +196,7 @@ impl fmt::Display for Intervention {
         match self {
             Self::Crash(node, fate) => write!(f, "crash {node} {fate}"),
             Self::Reassign(index) => write!(f, "reassign-in {index}"),
+            Self::Configure { topic, name, value } => write!(f, "configure {topic} {name} {value}"),
             plain => f.write_str(Self::PLAIN.iter().find(|(it, _)| it == plain).unwrap().1),
         }
     }
@@ -190,6 +209,9 @@ impl FromStr for Intervention {
         match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["crash", node, fate] => Ok(Self::Crash(node.parse().map_err(drop)?, fate.parse()?)),
             ["reassign-in", index] => Ok(Self::Reassign(index.parse().map_err(drop)?)),
+            ["configure", topic, name, value] => {
+                Ok(Self::Configure { topic: topic.to_owned(), name: name.to_owned(), value: value.to_owned() })
+            }
             _ => Self::PLAIN.into_iter().find(|(_, name)| *name == text).map(|(it, _)| it).ok_or(()),
         }
     }

@@ -52,6 +52,7 @@ mod observer;
 mod open_transactions;
 mod out_of_sync_replicas;
 mod power_cuts;
+mod progress;
 mod queue;
 mod queue_failures;
 mod queue_resets;

@@ -38,7 +38,7 @@ const CLOCK_ERROR_MAX: Duration = Duration::from_millis(20);
 /// For how long an active controller may miss that it has lost its majority.
 const RESIGNATION_MAX: Duration = Duration::from_secs(5);
 /// For how long a healed cluster may have findings, or an unknown lag.
-const FALSE_ALARM_MAX: Duration = Duration::from_secs(10);
+pub(crate) const FALSE_ALARM_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Observer {
     admin: Admin,
@@ -64,8 +64,13 @@ impl WallClock for ClientClock {
 
 /// An operator's client for the nodes from 1 to `nodes`.
 pub(crate) fn admin_of(cluster: &Cluster, nodes: u8) -> Admin {
+    admin_at(cluster, &Vec::from_iter(1..=nodes))
+}
+
+/// An operator's client for the cluster on these machines.
+pub(crate) fn admin_at(cluster: &Cluster, machines: &[u8]) -> Admin {
     let mut properties = Properties::default();
-    let servers: Vec<_> = (1..=nodes).map(|node| format!("{}:9092", address_of(node))).collect();
+    let servers: Vec<_> = machines.iter().map(|machine| format!("{}:9092", address_of(*machine))).collect();
     properties.set("bootstrap.servers", &servers.join(","));
     properties.set("request.timeout.ms", "5000");
     properties.set("default.api.timeout.ms", "10000");

@@ -25,7 +25,7 @@ use crate::site::records::Content;
 use crate::workload::{PARTITIONS, TOPIC};
 use crate::world::connect;
 
-const GROUP: &str = "queue";
+pub(crate) const GROUP: &str = "queue";
 pub(crate) const DEAD_LETTERS: &str = "dlq.orders";
 /// There are more workers than partitions, so that they compete.
 pub(crate) const WORKERS: usize = 6;
@@ -96,6 +96,16 @@ impl Queue {
 
     pub(crate) fn calm_down(&self) {
         self.is_calm.store(true, Ordering::Relaxed);
+    }
+
+    /// The partitions in which no leader has confirmed the end of a job since a time.
+    pub(crate) fn stalled_since(&self, since: Instant) -> Vec<i32> {
+        let fates = self.fates.lock();
+        let has_advanced = |partition: i32| {
+            let newest_first = fates.range((partition, 0)..(partition + 1, 0)).rev();
+            newest_first.filter_map(|(_, fate)| fate.confirmed).any(|(at, _)| at >= since)
+        };
+        (0..PARTITIONS).filter(|partition| !has_advanced(*partition)).collect()
     }
 
     /// True once in so many calls, unless the workers are calm.
@@ -311,6 +321,7 @@ impl Worker<'_> {
         let (queue, partition, sent) = (self.queue, session.partition, Instant::now());
         let fetched =
             timeout(REQUEST_TIMEOUT, session.requests.fetch(&mut session.leader, WAIT_MS)).await.ok()?.ok()?;
+        tracing::debug!(worker = self.id, partition, fetched = ?fetched.as_ref().map(Vec::len), "fetched");
         let deliveries = fetched.map_err(check_fetch_error).ok()?;
         if deliveries.is_empty() && session.requests.gaps.is_empty() {
             return Some(());
@@ -337,6 +348,7 @@ impl Worker<'_> {
         with_fates(&|fate, kind| fate.may_be_accepted |= kind == ACCEPT);
         let acknowledged = session.requests.acknowledge(&mut session.leader, &acknowledgements);
         let answer = timeout(REQUEST_TIMEOUT, acknowledged).await.ok()?.ok()?;
+        tracing::debug!(worker = self.id, partition, ?answer, "acknowledged");
         let confirmed = (Instant::now(), session.leader_epoch);
         if answer.is_err_and(|code| error(code) != ErrorCode::InvalidRecordState) {
             return None;

@@ -1,5 +1,5 @@
-//! Runs a cluster under the faults of a [`Scenario`]. Afterwards it must heal, and no client may have observed anything
-//! inconsistent. `chaos.rs` runs many of them.
+//! Runs a cluster under the faults of a [`Scenario`]. Afterwards it must heal, no client may have observed anything
+//! inconsistent, and its work must go on. `chaos.rs` runs many of them.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,6 +25,7 @@ use crate::ledger::{self, LEDGER, Ledger};
 use crate::mixed_group::{self, MixedGroup};
 use crate::objects::Objects;
 use crate::observer::Observer;
+use crate::progress;
 use crate::queue::{self, Queue};
 use crate::queue_resets::RewoundGroup;
 use crate::readers::{self, Readers};
@@ -146,6 +147,16 @@ async fn watch(gap_max: Duration, workload: Arc<Workload>, readers: Option<Arc<R
     }
 }
 
+/// Checks that the queue finishes jobs in each partition, until `is_over`.
+async fn watch_queue(gap_max: Duration, queue: Arc<Queue>, is_over: Arc<AtomicBool>) {
+    sleep(gap_max).await;
+    while !is_over.load(Ordering::Relaxed) {
+        let stalled = queue.stalled_since(Instant::now() - gap_max);
+        assert!(stalled.is_empty(), "the queue has finished no job in partitions {stalled:?} for {gap_max:?}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// The clients that run as tasks, and count on a cluster that stays the same and loses nothing.
 struct Crowd {
     workload: Arc<Workload>,
@@ -229,6 +240,9 @@ impl Crowd {
         let rewound = queue.as_ref().map(RewoundGroup::new);
         if let Some(rewound) = &rewound {
             cluster.spawn(Arc::clone(rewound).run());
+        }
+        // A state that cannot be written is a fault.
+        if let Some(rewound) = rewound.as_ref().filter(|_| !scenario.is_routine) {
             cluster.spawn(Arc::clone(rewound).disturb_state());
         }
         let faults_are_over = Arc::new(AtomicBool::new(false));
@@ -243,6 +257,9 @@ impl Crowd {
         if let Some(gap_max) = scenario.gap_max.filter(|_| has(Clients::Orders)) {
             let gap_max = gap_max + GAP_ROUND_TRIPS * scenario.round_trip;
             cluster.spawn(watch(gap_max, Arc::clone(&workload), readers.clone(), Arc::clone(&faults_are_over)));
+            if let Some(queue) = queue.clone().filter(|_| scenario.is_routine) {
+                cluster.spawn(watch_queue(gap_max, queue, Arc::clone(&faults_are_over)));
+            }
         }
         Self {
             workload,
@@ -345,7 +362,8 @@ fn healing_max(scenario: &Scenario) -> Duration {
 /// Starts the main cluster.
 fn start(scenario: &Scenario, objects: Option<&Objects>) -> Cluster {
     let Scenario { nodes, randomness, controllers, .. } = *scenario;
-    let mut properties = [readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
+    let mut properties =
+        [progress::PROPERTIES, readers::PROPERTIES, mixed_group::PROPERTIES, queue::PROPERTIES].concat();
     if scenario.clients.contains(&Clients::Archive) {
         properties += archive::PROPERTIES;
     }
@@ -426,6 +444,7 @@ pub(crate) fn run(scenario: &Scenario) -> Report {
         stage.play(stage.act(act));
         stage.play(stage.check());
     }
+    stage.play(progress::check(&stage));
     stage.main().count("simulated seconds", world.borrow().time().as_secs());
     Report { events: history.events(), acknowledged: history.acknowledged_count(), healing, cases: stage.cases() }
 }

@@ -22,6 +22,14 @@ pub(crate) struct Planned {
     pub(crate) fault: Fault,
 }
 
+/// A clock that is wrong while records have to expire at the end of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WrongClock {
+    pub(crate) node: u8,
+    /// It is negative if the clock is behind.
+    pub(crate) error_ms: i64,
+}
+
 /// A kind of clients. All but the last four form the *crowd*, which leaves before the first act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clients {
@@ -94,6 +102,10 @@ pub(crate) struct Scenario {
     /// The longest time during which a partition may take no record, or have no reader, although faults are under way.
     /// `None` if they may interrupt the service for as long as they last.
     pub(crate) gap_max: Option<Duration>,
+    /// Whether its faults are only restarts, moves and changes of settings. Records then have to expire and the queue
+    /// has to advance meanwhile, and status must have no finding afterwards.
+    pub(crate) is_routine: bool,
+    pub(crate) wrong_clock: Option<WrongClock>,
     /// Properties of all nodes, in addition to those of `world.rs`.
     pub(crate) properties: Values,
     /// The settings of topics.
@@ -117,6 +129,8 @@ impl Default for Scenario {
             randomness: 0,
             clients: Clients::ALL.iter().map(|(clients, _)| *clients).filter(|it| *it <= Clients::Topics).collect(),
             gap_max: None,
+            is_routine: false,
+            wrong_clock: None,
             properties: Values::new(),
             topics: BTreeMap::new(),
             faults: Vec::new(),
@@ -187,6 +201,12 @@ impl fmt::Display for Scenario {
         if let Some(gap_max) = self.gap_max {
             writeln!(f, "serves {}", gap_max.as_millis())?;
         }
+        if self.is_routine {
+            writeln!(f, "routine true")?;
+        }
+        if let Some(WrongClock { node, error_ms }) = self.wrong_clock {
+            writeln!(f, "wrong-clock {node} {error_ms}")?;
+        }
         for (name, value) in &self.properties {
             writeln!(f, "set {name}={value}")?;
         }
@@ -245,6 +265,11 @@ impl Scenario {
                 self.mirror = Some(Layout { nodes, controllers, properties: "" });
             }
             "serves" => self.gap_max = Some(Duration::from_millis(rest.parse().ok()?)),
+            "routine" => self.is_routine = rest.parse().ok()?,
+            "wrong-clock" => {
+                let (node, error_ms) = rest.split_once(' ')?;
+                self.wrong_clock = Some(WrongClock { node: node.parse().ok()?, error_ms: error_ms.parse().ok()? });
+            }
             "set" => self.properties.extend([setting(rest)?]),
             "topic" => {
                 let (topic, rest) = rest.split_once(' ')?;

@@ -37,6 +37,7 @@ fn smaller(scenario: &Scenario) -> Vec<Scenario> {
     add(&|smaller| smaller.mirror = None);
     add(&|smaller| smaller.has_bucket = false);
     add(&|smaller| smaller.aged_without = None);
+    add(&|smaller| smaller.wrong_clock = None);
     add(&|smaller| smaller.is_secured = false);
     add(&|smaller| smaller.round_trip = Duration::ZERO);
     found.retain(|smaller| smaller != scenario);

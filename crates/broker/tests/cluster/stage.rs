@@ -18,6 +18,7 @@ use crate::cases::Cases;
 use crate::faults::carry_out;
 use crate::history::History;
 use crate::objects::Objects;
+use crate::progress::watch_expiry;
 use crate::scenario::{Clients, Scenario};
 use crate::site::{Layout, Site, THREE, play};
 use crate::workload::TOPIC;
@@ -206,12 +207,21 @@ impl<'a> Stage<'a> {
 
     /// Carries out the faults that stand before the first act, while the operator creates the mirror.
     pub(crate) async fn begin(&self) {
-        let faults = carry_out(&self.scenario.faults, self);
+        let faults = self.carry_out_first_faults();
         let Some(standby) = self.standby() else { return self.work_during(self.main(), faults).await };
         let events = async {
             join!(faults, mirror::create(self, standby));
         };
         self.work_during(self.main(), mirror::watch_during(self, standby, events)).await;
+    }
+
+    async fn carry_out_first_faults(&self) {
+        let is_watched = self.scenario.is_routine && self.has_archive(self.main());
+        select! {
+            biased;
+            () = carry_out(&self.scenario.faults, self).boxed_local() => {}
+            never = watch_expiry(self).boxed_local(), if is_watched => match never {},
+        }
     }
 
     /// Carries out the operation of an act among its faults.

@@ -492,6 +492,11 @@ impl Cluster {
         self.machine(id).clock_error_ms.store(milliseconds, Ordering::Relaxed);
     }
 
+    /// By how much the wall clock of a machine is wrong.
+    pub(crate) fn clock_error_ms(&mut self, id: u8) -> i64 {
+        self.machine(id).clock_error_ms.load(Ordering::Relaxed)
+    }
+
     /// Lets a node fail without ending the test.
     pub(crate) fn may_fail(&mut self, id: u8, may_fail: bool) {
         let machine = self.machine(id);

@@ -2,6 +2,7 @@
 
 mod options;
 mod power_cuts;
+mod routine;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,11 +11,12 @@ use dohle_seams::RandomnessExt;
 use dohle_seams::simulated::SeededRandomness;
 
 pub(crate) use self::power_cuts::{synced_scenario, unsynced_scenario};
+use self::routine::routine_scenario;
 use crate::faults::Fault;
 use crate::interventions::Intervention;
 use crate::ledger::LEDGER;
 use crate::name_server::{Elsewhere, NameFault};
-use crate::scenario::{Clients, Planned, Scenario, Values};
+use crate::scenario::{Clients, Planned, Scenario, Values, WrongClock};
 use crate::transactions::COPIES;
 use crate::workload::TOPIC;
 use crate::world::CLIENTS;
@@ -113,6 +115,11 @@ const RESTART_OF_ALL: Duration = Duration::from_secs(12);
 /// How long a fault lasts that must not interrupt the service for longer than [`GAP_MAX`].
 const LONE_FAULT: Duration = Duration::from_secs(15);
 const GAP_MAX: Duration = Duration::from_secs(10);
+
+/// One in so many seeds has no faults, but only restarts, moves and changes of settings.
+const ROUTINE_ONE_IN: u64 = 5;
+/// Brokers distrust a clock that is wrong by more than five minutes.
+const CLOCK_ERRORS_MS: [i64; 4] = [-360_000, -360_000, 360_000, 30 * 24 * 3_600_000];
 
 struct Generator {
     randomness: SeededRandomness,
@@ -312,7 +319,21 @@ fn timeouts() -> Values {
 /// The scenario of a seed. It may be another one after any change to the generator.
 pub(crate) fn scenario(seed: u64) -> Scenario {
     let generator = Generator::new(seed);
-    let mut scenario = crowded_scenario(&generator, seed);
+    let mut scenario = if seed.is_multiple_of(ROUTINE_ONE_IN) {
+        routine_scenario(&generator, seed)
+    } else {
+        faulty_scenario(&generator, seed)
+    };
+    if generator.below(4) == 0 {
+        let node = generator.one_of(&[1, 2, 3]);
+        scenario.wrong_clock = Some(WrongClock { node, error_ms: generator.one_of(&CLOCK_ERRORS_MS) });
+    }
+    scenario
+}
+
+/// The crowd under faults, perhaps with an archive, a bucket, a mirror and acts.
+fn faulty_scenario(generator: &Generator, seed: u64) -> Scenario {
+    let mut scenario = crowded_scenario(generator, seed);
     // A lone fault has to stay alone.
     if scenario.gap_max.is_some() {
         return scenario;

@@ -28,7 +28,7 @@ fn set(scenario: &mut Scenario, topic: &str, (name, value): (&str, &str)) {
 
 impl Generator {
     /// Adds faults that strike together at a random time, unless they collide with others.
-    fn add(&self, planned: &mut Vec<Planned>, faults: Vec<Fault>) {
+    pub(super) fn add(&self, planned: &mut Vec<Planned>, faults: Vec<Fault>) {
         let begins = self.duration(PERIOD);
         let ends = begins + Duration::from_millis(1) + self.duration(self.one_of(&DURATIONS_MAX));
         let added: Vec<_> = faults.into_iter().map(|fault| Planned { begins, ends, fault }).collect();
@@ -38,12 +38,12 @@ impl Generator {
         }
     }
 
-    fn add_intervention(&self, planned: &mut Vec<Planned>, intervention: Intervention) {
+    pub(super) fn add_intervention(&self, planned: &mut Vec<Planned>, intervention: Intervention) {
         self.add(planned, vec![Fault::Intervention(intervention)]);
     }
 
-    /// Adds the topic that loses its old records, and crashes in which replicas lose their new ones.
-    pub(super) fn add_archive(&self, scenario: &mut Scenario) {
+    /// Adds the topic that loses its old records.
+    pub(super) fn add_archive_topic(&self, scenario: &mut Scenario) {
         scenario.clients.insert(Clients::Archive);
         if self.below(3) == 0 {
             scenario.clients.insert(Clients::Purger);
@@ -54,6 +54,11 @@ impl Generator {
             1 => set(scenario, ARCHIVE, ("retention.ms", self.one_of(&["4000", "12000"]))),
             _ => {}
         }
+    }
+
+    /// Adds that topic, moves of it, and crashes in which replicas lose their new records.
+    pub(super) fn add_archive(&self, scenario: &mut Scenario) {
+        self.add_archive_topic(scenario);
         for _ in 0..self.below(4) {
             let node = self.replaceable_node();
             let may_be_wiped = node > self.controllers && self.below(2) == 0;

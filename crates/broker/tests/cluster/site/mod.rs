@@ -468,7 +468,7 @@ impl<'a> Site<'a> {
         self.ask_within(role, REQUEST_TIMEOUT, request).await
     }
 
-    async fn ask_within<T>(
+    pub(crate) async fn ask_within<T>(
         &self,
         role: Role<'_>,
         limit: Duration,
