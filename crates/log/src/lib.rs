@@ -19,6 +19,7 @@ mod flush;
 mod folder;
 mod following;
 mod gaps;
+mod hand_over;
 mod kept_aside;
 mod key_offsets;
 mod leader_epochs;

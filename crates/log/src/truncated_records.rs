@@ -28,7 +28,7 @@ const DIGITS_MASK: u64 = (1 << (4 * DIGITS)) - 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TruncationCause {
     /// The replica has given them up in the ordinary course of replication: its leader has compacted or deleted them,
-    /// they were never committed, or a repair has replaced them.
+    /// they were on their way when it handed over, or a repair has replaced them.
     Replacement,
     /// They were beyond a retention that may be outdated.
     Retention,

@@ -164,7 +164,7 @@ impl LockedLog<'_> {
         if partition.is_closed() {
             return Err(RemovalError::Outdated);
         }
-        let disposal = match rules::decide(&removal, &Replica::of(partition)) {
+        let disposal = match rules::decide(&removal, &Replica::of(self, &removal)) {
             Ok(disposal) => disposal,
             Err(Refusal::Outdated) => return Err(RemovalError::Outdated),
             Err(Refusal::Forbidden(violation)) => {
@@ -210,6 +210,16 @@ impl Partition {
         match log.remove(removal) {
             Ok(()) | Err(RemovalError::Outdated) => Ok(()),
             Err(error) => Err(PartitionError::Offline(error.to_string().into())),
+        }
+    }
+
+    /// Notes that the uncommitted records of this former leader were only on their way, if it has any. Blocks.
+    pub(crate) fn note_hand_over(&self) {
+        if self.high_watermark() < self.reader().log_end_offset()
+            && let Some(Err(error)) = self.with_open_log(|log| log.note_hand_over())
+        {
+            // Without the note, these records are only treated with more care than they need.
+            tracing::debug!(topic_partition = %self.topic_partition(), %error, "cannot note a hand-over");
         }
     }
 

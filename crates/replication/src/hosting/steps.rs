@@ -79,7 +79,11 @@ impl ReplicaManager {
             Some(leader) if leader != self.node_id() => {
                 let retains_deletes = placement.leader_retains_deletes;
                 let (leader_epoch, was_in_sync) = (image.leader_epoch, image.isr.contains(&self.node_id()));
+                let hands_over = self.hands_over(partition, image);
                 partition.follow(FollowedLeader { leader, leader_epoch, retains_deletes, was_in_sync });
+                if hands_over {
+                    partition.note_hand_over();
+                }
                 self.replicate(partition, Some(leader));
             }
             Some(_) => {
@@ -106,6 +110,14 @@ impl ReplicaManager {
                 partition.resign();
             }
         }
+    }
+
+    /// Whether this broker is shutting down, and `image` passes its leadership straight to an in-sync follower.
+    fn hands_over(&self, partition: &Partition, image: &PartitionImage) -> bool {
+        let is_next_epoch = partition.leader_epoch().is_some_and(|epoch| epoch.0 == image.leader_epoch.0 - 1);
+        is_next_epoch
+            && image.leader.is_some_and(|leader| partition.has_in_sync(leader))
+            && self.newest_image().broker(self.node_id()).is_some_and(|own| own.in_controlled_shutdown)
     }
 
     /// Applies a change that leaves the leader and its epoch as they are. It needs neither the disk nor the log, and a

@@ -21,8 +21,9 @@ use dohle_model::Offset;
 use super::Removal;
 use crate::following::FollowerState;
 use crate::leading::record_source::RecordSource;
+use crate::partition::Role;
+use crate::partition::locked_log::LockedLog;
 use crate::partition::offsets::Offsets;
-use crate::partition::{Partition, Role};
 
 /// What becomes of removed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,8 +70,8 @@ pub(super) struct Replica {
     /// Whether it follows, and has accepted a response of this leader.
     is_compared_with_leader: bool,
     is_resyncing: bool,
-    /// Whether its high watermark is current. After a crash, it is that of an older checkpoint until it moves.
-    knows_committed_end: bool,
+    /// Whether its log ends where it has handed over to an in-sync replica. It is only known for a divergence.
+    was_handed_over: bool,
     offsets: Offsets,
     /// The end of the records that have been compacted.
     cleaned_end: Offset,
@@ -81,7 +82,9 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn of(partition: &Partition) -> Self {
+    /// Blocks.
+    pub(super) fn of(log: &LockedLog<'_>, removal: &Removal<'_>) -> Self {
+        let partition = log.partition();
         let role = partition.role.read();
         let standing = match &*role {
             Role::Idle => Standing::Idle,
@@ -95,16 +98,13 @@ impl Replica {
         let is_compared_with_leader = role.follower().is_some_and(FollowerState::is_compared_with_leader);
         drop(role);
 
-        let offsets = partition.offsets.current();
-        let log_directory = partition.directory().log_directory();
-        let checkpointed = log_directory.high_watermark(partition.topic_partition()).max(offsets.log_start);
         Self {
             standing,
             was_in_sync,
             is_compared_with_leader,
             is_resyncing,
-            knows_committed_end: log_directory.was_cleanly_shut_down() || offsets.high_watermark > checkpointed,
-            offsets,
+            was_handed_over: matches!(removal, Removal::Divergence { .. }) && log.was_handed_over(),
+            offsets: partition.offsets.current(),
             cleaned_end: partition.reader().cleaned_end(),
             config: partition.config(),
             was_tiered: partition.reader().was_tiered(),
@@ -134,7 +134,7 @@ impl Replica {
 
         if end >= self.offsets.log_end || (may_be_uncommitted && self.was_in_sync) {
             Disposal::Delete
-        } else if may_be_uncommitted && self.knows_committed_end && !self.has_stale_limits {
+        } else if may_be_uncommitted && self.was_handed_over && !self.has_stale_limits {
             // Every leader that is restarted under load leaves some.
             Disposal::SetAside(TruncationCause::Replacement)
         } else {

@@ -228,16 +228,18 @@ async fn expired_records_that_a_leader_lacks_are_not_set_aside() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn truncated_records_may_be_the_last_copy_unless_they_are_known_as_uncommitted() {
-    // The high watermark, where the log is truncated, and whether that concerns an operator. A high watermark that has
-    // not moved since a start after a crash says nothing.
-    for (committed, offset, is_last_copy) in [(2, 2, false), (2, 1, true), (0, 2, true)] {
+async fn truncated_records_may_be_the_last_copy_unless_they_were_on_their_way_at_a_hand_over() {
+    // The number of records at a hand-over, where the log is truncated, and whether that concerns an operator.
+    for (handed_over, offset, is_last_copy) in [(4, 2, false), (4, 1, true), (3, 2, true), (0, 2, true)] {
         let fixture = fixture(TopicConfig { retention_ms: -1, ..TopicConfig::default() });
         lead(&fixture.partition, &[1, 2], &[1, 2], 0);
-        for value in ["a", "b", "c"] {
-            append(&fixture.partition, value, RequiredAcks::Leader).await.unwrap();
+        for count in 1..=4 {
+            append(&fixture.partition, "a", RequiredAcks::Leader).await.unwrap();
+            if count == handed_over {
+                fixture.partition.note_hand_over();
+            }
         }
-        fetched(&fixture.partition, 2, committed, None);
+        fetched(&fixture.partition, 2, 2, None);
 
         let leader_epoch = LeaderEpoch(1);
         let followed = FollowedLeader { leader: BrokerId(2), leader_epoch, retains_deletes: true, was_in_sync: false };
@@ -245,8 +247,8 @@ async fn truncated_records_may_be_the_last_copy_unless_they_are_known_as_uncommi
         fixture.partition.truncate_as_follower(leader_epoch, || Offset(offset)).unwrap();
 
         let sizes = fixture.directory.truncated_sizes();
-        assert_eq!(sizes.last_copy_bytes() > 0, is_last_copy, "{committed} committed, truncated to {offset}");
-        assert_eq!(sizes.disposable_bytes() > 0, !is_last_copy, "{committed} committed, truncated to {offset}");
+        assert_eq!(sizes.last_copy_bytes() > 0, is_last_copy, "{handed_over} handed over, truncated to {offset}");
+        assert_eq!(sizes.disposable_bytes() > 0, !is_last_copy, "{handed_over} handed over, truncated to {offset}");
     }
 }
 
